@@ -105,6 +105,16 @@ test('opening a document fetches the changes that other servers have not stored 
   t.is(textOf(second).length, 1_200_000)
 })
 
+test('a server that does not answer the fetch of a document counts as a fallback', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [cluster, silent] = tc.clusters as [Cluster, Cluster]
+  silent.namespace('hocuspocus', { codec: 'bytes' }).respond('state notes', () => new Promise(() => {}))
+  const extensions = [new HearsayDocuments(cluster, hocuspocus, { timeoutMs: '500' as never })]
+  const connection = await new Hocuspocus({ extensions, quiet: true }).openDirectConnection('notes')
+  t.teardown(() => (connection as unknown as { document: Doc }).document.destroy())
+  t.true((cluster.metrics().fallbacks.hocuspocus ?? 0) > 0)
+})
+
 test('a server unloads a closed document while other servers keep writing to it', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = serve(t, tc.clusters) as [Hocuspocus, Hocuspocus]

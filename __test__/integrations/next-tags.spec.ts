@@ -36,8 +36,8 @@ test.serial("an instance serves no 'use cache' entry until it has the revalidate
 
 test('a member that fails to share tags is stopped, so that another can replace it', async (t) => {
   const tags = new SharedTags()
-  // JSON cannot encode a BigInt, so writing the tag fails once the member runs.
-  await tags.publish(['prices'], { expire: 1n as unknown as number })
+  // JSON cannot encode NaN, so writing the tag fails once the member runs.
+  await tags.publish(['prices'], { expire: Number.NaN })
   const members: Cluster[] = []
   tags.keep(async () => {
     const member = await Cluster.start({ bind: '127.0.0.1:0', seeds: [] })

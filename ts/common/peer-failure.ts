@@ -1,4 +1,4 @@
-import { codeOf } from './errors.js'
+import { codeOf, type HearsayError } from './errors.js'
 
 /**
  * Why a request to another member failed.
@@ -24,8 +24,12 @@ const FAILURES: ReadonlyMap<string, PeerFailure> = new Map([
   ['ERR_HEARSAY_VALUE', 'too-large'],
 ])
 
-/** Classifies the error of a request to another member. */
-export const classifyFailure = (error: unknown): PeerFailure => FAILURES.get(codeOf(error)) ?? 'other'
+/** Classifies the error of a request to another member, or of one member's answer to a query. */
+export function classifyFailure(error: unknown): PeerFailure {
+  const failure = FAILURES.get(codeOf(error)) ?? 'other'
+  // A query reports a missing answer with the code for a missing responder, also if the member is gone by now.
+  return failure === 'no-responder' && (error as HearsayError).mayHaveRun ? 'timeout' : failure
+}
 
 /**
  * Whether the member may have an answer that did not arrive. Such a failure says nothing about the member's

@@ -22,6 +22,7 @@ import { Backoff } from '../common/backoff.js'
 import { notPromise, show } from '../common/check.js'
 import { attempt, HearsayError } from '../common/errors.js'
 import { nameOf } from '../common/hashed-names.js'
+import { isLive } from '../common/member.js'
 import { classifyFailure, isUnanswered } from '../common/peer-failure.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
 import { either, isBuffer, isRecord } from '../common/shapes.js'
@@ -34,6 +35,7 @@ import type { Lagged } from '../members/events.js'
 import { peerFeedOf } from '../members/peer-feed.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
+import { optionalTimeoutMs } from './common/host-number.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './common/parts.js'
 import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
@@ -188,7 +190,7 @@ export class HearsayDocuments implements Extension {
     }
     this.#module = module
     this.#isVersion3 = !('isTransactionOrigin' in module)
-    this.#timeoutMs = timeoutMs
+    this.#timeoutMs = optionalTimeoutMs(timeoutMs, 'timeoutMs')
     this.#detach = this.#member.listen((started) => this.#attach(started, name), false)
   }
 
@@ -329,8 +331,10 @@ export class HearsayDocuments implements Extension {
           const bytes = Buffer.from(message.toUint8Array())
           await this.#copies.deliver(open.stateTopic, bytes, open.receive)
           // A server responds to the query only after it has sent the missing changes.
-          for await (const { from, error } of this.#space.query(open.stateTopic, bytes, { timeoutMs }))
-            if (isUnanswered(classifyFailure(error))) fallbacksOf(this.#cluster).record('hocuspocus', from)
+          for await (const { from, error } of this.#space.query(open.stateTopic, bytes, { timeoutMs })) {
+            if (isUnanswered(classifyFailure(error)) && isLive(this.#cluster.member(from)))
+              fallbacksOf(this.#cluster).record('hocuspocus', from)
+          }
         }),
       )
     } catch {

@@ -24,6 +24,7 @@ import { limitReporterOf } from '../internals.js'
 import type { AnyOptions } from '../messages/balancer.js'
 import type { RespondOptions } from '../messages/responders.js'
 import { type Channel, channelOn } from './common/channel.js'
+import { hostNumber, optionalTimeoutMs } from './common/host-number.js'
 import { topicOf } from './common/topic.js'
 import { CANCEL_TOPIC, NEXT_TOPIC, streamRouterOf } from './nestjs/streams.js'
 
@@ -186,7 +187,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     super()
     const { name = 'nestjs', gracePeriod = 10_000, ...rest } = notPromise(options)
     this.#channel = channelOn(cluster, name)
-    this.#gracePeriod = gracePeriod
+    this.#gracePeriod = hostNumber(gracePeriod, 'gracePeriod')
     this.#options = rest
   }
 
@@ -340,10 +341,10 @@ export class HearsayClient extends ClientProxy {
   /** Creates a client that works until the member stops. */
   constructor(cluster: ClusterSource, options: ClientOptions = {}) {
     super()
-    const { name = 'nestjs', tags = {}, timeoutMs = 30_000, ...rest } = notPromise(options)
+    const { name = 'nestjs', tags = {}, timeoutMs, ...rest } = notPromise(options)
     this.#channel = channelOn(cluster, name)
     this.#tags = tags
-    this.#options = { ...rest, timeoutMs }
+    this.#options = { ...rest, timeoutMs: optionalTimeoutMs(timeoutMs, 'timeoutMs') ?? 30_000 }
   }
 
   /** Starts the cluster if it starts on first use. NestJS calls it before each message and event. */

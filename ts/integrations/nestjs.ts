@@ -11,8 +11,13 @@ import { checkVersion } from '../common/supported.js'
 import type { LazyCluster } from '../lazy-cluster.js'
 import { type ClosableServer, shutDown } from '../operation/shutdown.js'
 import type { ClusterOptions } from '../options/options.js'
+import { optionalTimeoutMs } from './common/host-number.js'
 
 checkVersion('@nestjs/core')
+
+/** The maxima of the options of `cluster.shutdown`. */
+const SHUTDOWN_DELAY_MAX_MS = 600_000
+const SHUTDOWN_TIMEOUT_MAX_MS = 3_600_000
 
 /** Options of {@link HearsayModule}, in addition to those of its cluster. */
 export interface HearsayModuleOptions {
@@ -113,6 +118,9 @@ export class HearsayModule {
     useFactory,
     ...own
   }: ClusterOptionsFactory): DynamicModule {
+    // Check them now, because an error during the shutdown would cut the running requests.
+    const delayMs = optionalTimeoutMs(own.delayMs, 'delayMs', SHUTDOWN_DELAY_MAX_MS)
+    const timeoutMs = optionalTimeoutMs(own.timeoutMs, 'timeoutMs', SHUTDOWN_TIMEOUT_MAX_MS)
     let lazy: LazyCluster | undefined
     const start = async (...injected: unknown[]): Promise<Cluster> => {
       const source = await useFactory(...injected)
@@ -121,7 +129,7 @@ export class HearsayModule {
       return source()
     }
     const leave = (cluster: Cluster, host?: HttpAdapterHost): object =>
-      shutdownHooks(cluster, own, host, lazy)
+      shutdownHooks(cluster, { delayMs, timeoutMs }, host, lazy)
     const host = { token: HttpAdapterHost, optional: true }
     return {
       module: HearsayModule,

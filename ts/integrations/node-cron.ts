@@ -17,12 +17,14 @@ import { performance, sleep } from '../common/timers.js'
 import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 import { internalsOf } from '../internals.js'
+import { hostNumber, optionalTimeoutMs } from './common/host-number.js'
 
 /**
  * Minimum time for which the cluster remembers that a scheduled run was started. A server whose clock is
  * behind by less than this cannot repeat the run.
  */
 const CLAIM_TTL_MS = 3_600_000
+const CLAIM_TTL_MAX_MS = 31_536_000_000_000
 /**
  * How long a draining server leaves a run to the other servers, whose clocks may be behind. It must stay well
  * below the 5 s for which a background task of node-cron waits.
@@ -65,6 +67,7 @@ export interface RunCoordinatorOptions {
  * During a network partition each side runs the task, unless `minMembers` is a majority.
  * `cluster.shutdown` leaves new runs to other servers, and waits for the running ones.
  *
+ * @throws `ERR_HEARSAY_OPTION`.
  * @example
  * ```ts
  * import { runCoordinator } from 'hearsay/node-cron'
@@ -79,8 +82,12 @@ export function runCoordinator<S extends SchemaShape>(
   options: RunCoordinatorOptions = {},
 ): RunCoordinator {
   checkVersion('node-cron')
-  notPromise(options)
-  const coordinator = new FirstUse(cluster, (started: Cluster<S>) => createCoordinator(started, options))
+  const checked = {
+    ...notPromise(options),
+    minMembers: Math.ceil(hostNumber(options.minMembers ?? 1, 'minMembers', { min: 1, max: 65_535 })),
+    timeoutMs: optionalTimeoutMs(options.timeoutMs, 'timeoutMs'),
+  }
+  const coordinator = new FirstUse(cluster, (started: Cluster<S>) => createCoordinator(started, checked))
   return {
     shouldRun: (key, ttlMs) => coordinator.use(({ shouldRun }) => shouldRun(key, ttlMs)),
     onComplete: async (key) => coordinator.opened?.onComplete(key),
@@ -134,15 +141,17 @@ function createCoordinator<S extends SchemaShape>(
   }
 
   return {
-    async shouldRun(key, ttlMs) {
+    async shouldRun(key, lease) {
       if (internals.isClosing) return false
+      const leaseMs = hostNumber(lease, 'distributedLease', { max: CLAIM_TTL_MAX_MS })
+      const ttlMs = Math.max(Math.ceil(leaseMs), CLAIM_TTL_MS)
       const wasRunning = isRunning(cluster)
       undecidedRuns++
       try {
         if (internals.shutdown !== undefined) await yieldToOthers(key)
         // A leaving member can still win a claim while it waits for its lock holders.
         if (wasRunning && internals.locks?.haveEnded) return false
-        const isClaimed = await runs.claim(key, { ...options, ttlMs: Math.max(ttlMs, CLAIM_TTL_MS) })
+        const isClaimed = await runs.claim(key, { ...options, ttlMs })
         if (!isClaimed || (noOverlap && !(await lock(key)))) return false
         running.set(key, performance.now())
         return true

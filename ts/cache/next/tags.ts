@@ -9,6 +9,7 @@ import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { leaveNow } from '../../operation/leave-now.js'
 import type { State } from '../../state/state.js'
+import { finiteSeconds } from './seconds.js'
 
 /** Prefix of the state keys that hold tags. */
 const TAG_KEY_PREFIX = 'tags/'
@@ -188,7 +189,9 @@ export class SharedTags {
       by,
       tag,
       at,
-      ...(durations === undefined ? {} : { durations }),
+      ...(durations === undefined
+        ? {}
+        : { durations: { expire: durations.expire && finiteSeconds(durations.expire) } }),
     }))
     const cluster = this.cluster
     if (cluster === undefined) {

@@ -11,6 +11,7 @@ import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { leaveAtExit } from '../../operation/leave-now.js'
 import type { Cache, CacheCluster } from '../types.js'
+import { finiteSeconds } from './seconds.js'
 
 const SECOND_MS = 1_000
 /** Maximum TTL of tags and entries: 30 days. */
@@ -213,6 +214,8 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
         const pieces: Uint8Array[] = []
         for await (const piece of value as unknown as AsyncIterable<Uint8Array>) pieces.push(piece)
         if (entry.expire <= 0) return undefined
+        for (const name of ['stale', 'revalidate', 'expire'] as const)
+          entry[name] &&= finiteSeconds(entry[name])
         return { ...entry, body: Buffer.concat(pieces).toString('latin1') }
       }
       const keep = async (stored: StoredEntry): Promise<void> => {
@@ -260,7 +263,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
                 staleAt: now,
                 ...(expire === undefined
                   ? {}
-                  : { expiredAt: now + expire * SECOND_MS, isOver: expire === 0 }),
+                  : { expiredAt: now + finiteSeconds(expire) * SECOND_MS, isOver: expire === 0 }),
               }
         const spreading = tags.map((tag) => {
           const { state } = held.tags

@@ -35,6 +35,7 @@ import { fallbacksOf, limitReporterOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Quota } from '../../namespace.js'
 import type { State } from '../../state/state.js'
+import { hostNumber } from '../common/host-number.js'
 import { values } from '../common/values.js'
 import { RetainedPreviews } from './previews.js'
 import { QueueSizes } from './queues.js'
@@ -142,6 +143,9 @@ export interface PersistenceOptions {
    */
   quota?: Quota | undefined
 }
+
+/** Maximum TTL in the shared state. */
+const KEEP_MAX_MS = 31_536_000_000_000
 
 const limit: Check<number> = (value, path) =>
   value === Number.POSITIVE_INFINITY ? value : integer(1, 10_000_000_000_000)(value, path)
@@ -306,7 +310,7 @@ export class HearsayPersistence {
       for (const cause of Object.keys(DROP_WARNINGS)) countDropped(cluster, cause, 0)
       return space
     })
-    this.#keepMs = keepMs
+    this.#keepMs = Math.ceil(hostNumber(keepMs, 'keepMs', { min: 1, max: KEEP_MAX_MS }))
     this.#sessionMs = sessionMs
     this.#subscriptionsMax = subscriptionsMax
     this.#queueSizes = new QueueSizes(queueMax, queueBytesMax)
