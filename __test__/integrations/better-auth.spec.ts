@@ -9,6 +9,7 @@ import {
   hearsayStorage,
 } from '../../ts/integrations/better-auth.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -162,5 +163,26 @@ test('values expire, guessed tokens leave no tombstones, and DPoP proofs are cou
   t.deepEqual(counts.sort(), [1, 2, 3, 4])
   await tc.kill(0)
   t.is(await b.increment('dpop-proof:x', 600), 5)
-  await t.throwsAsync(b.increment('key', 0), { code: 'ERR_HEARSAY_ARGUMENT' })
+  await t.throwsAsync(b.increment('dpop-proof:x', 0), { code: 'ERR_HEARSAY_ARGUMENT' })
+})
+
+test("the windows of rate limits mean the same as in better-auth's own storage", async (t) => {
+  await using tc = await createPatientCluster(3)
+  const windows = ['600', ' 600 ', 600.5, Number.POSITIVE_INFINITY, 0, '0', -1]
+  for (const [n, window] of windows.entries()) {
+    const statusesIn = async (storage: 'memory' | 'secondary-storage') => {
+      const customRules = { '/ok': { window: window as number, max: '2' as unknown as number } }
+      const rateLimit = { enabled: true, storage, customRules }
+      const { all } = sites(tc.clusters, { rateLimit }, { timeoutMs: 60_000 })
+      const headers = { 'x-forwarded-for': `192.0.2.${100 + n}` }
+      const statuses = []
+      for (const site of all)
+        statuses.push((await site.handler(new Request('http://localhost/api/auth/ok', { headers }))).status)
+      return statuses
+    }
+    t.deepEqual(await statusesIn('secondary-storage'), await statusesIn('memory'), `window ${window}`)
+  }
+  const storage = hearsayStorage(tc.clusters[0] as Cluster)
+  for (const window of ['', '10s', Number.NaN, null])
+    await t.throwsAsync(storage.increment('key', window as number), { code: 'ERR_HEARSAY_ARGUMENT' })
 })

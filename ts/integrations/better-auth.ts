@@ -65,7 +65,7 @@ export interface AuthStorage {
    */
   getAndDelete(key: string): Promise<string | null>
   /**
-   * Counts a hit in a window of `ttl` seconds, and returns the count. Needs no quorum, except for the replay
+   * Counts a hit in a window of `ttl` seconds, and returns the count: 1 if `ttl` is 0. Needs no quorum, except for the replay
    * check of DPoP proofs.
    */
   increment(key: string, ttl: number): Promise<number>
@@ -227,9 +227,14 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
     },
 
     async increment(key, ttl) {
-      if (!(ttl > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
-      const windowMs = secondsToMs(ttl)
-      if (key.startsWith(DPOP_PROOF_PREFIX)) {
+      const isProof = key.startsWith(DPOP_PROOF_PREFIX)
+      // better-auth passes a rule's `window` unchecked, so `ttl` can be a string from an environment variable.
+      const seconds = typeof ttl === 'string' ? Number(String(ttl).trim() || Number.NaN) : ttl
+      // As in better-auth's own storage, an empty window limits nothing.
+      if (typeof seconds === 'number' && seconds <= 0 && !isProof) return 1
+      if (!(seconds > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
+      const windowMs = secondsToMs(seconds)
+      if (isProof) {
         return (await state.update(VALUE_PREFIX + hashKey(key), (count = 0) => count + 1, {
           ttlMs: windowMs,
         })) as number
