@@ -3,11 +3,14 @@ import { readFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { promisify } from 'node:util'
+import fastifyCookie from '@fastify/cookie'
+import fastifySession from '@fastify/session'
 import test, { type ExecutionContext } from 'ava'
 // @ts-expect-error: its types are in a separate package
 import express from 'express'
 // @ts-expect-error: its types are in a separate package
 import session from 'express-session'
+import Fastify from 'fastify'
 import type { JsonText } from '../../ts/common/codec.js'
 import { deferred } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
@@ -160,6 +163,39 @@ test('a session expires with its cookie, and touch() skips changes below a tenth
   await invoke(brief, 'set', 'b', { cookie: { expires: null } })
   await until(async () => (await invoke(brief, 'get', 'b')) === null)
   t.is(await invoke(brief, 'length'), 0)
+})
+
+test('touch() ends a session only if its request has moved the expiry into the past', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = stores(tc.clusters) as [HearsaySessions, HearsaySessions]
+  const requests: Record<string, (cookie: SessionData) => void> = {
+    'no age': (cookie) => Object.assign(cookie, { maxAge: 0 }),
+    'an age that passes during the request': (cookie) => Object.assign(cookie, { maxAge: 1 }),
+    'a past date': (cookie) => Object.assign(cookie, { expires: new Date(0) }),
+    'a stream that outlasts its cookie': (cookie) => Object.assign(cookie, { _expires: new Date(0) }),
+  }
+  for (const [sid, change] of Object.entries(requests)) {
+    await invoke(a, 'set', sid, { cookie: new session.Cookie({ maxAge: 600_000 }) })
+    const loaded = await promisify(a.load).call(a, sid)
+    change(loaded.cookie)
+    await setTimeout(3)
+    await invoke(a, 'touch', sid, loaded)
+  }
+  t.deepEqual(await invoke(b, 'ids'), ['a stream that outlasts its cookie'])
+})
+
+test('a maxAge that Fastify cannot use fails the request, and does not crash the process', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [store] = stores(tc.clusters) as [HearsaySessions]
+  for (const maxAge of ['60000', Number.POSITIVE_INFINITY]) {
+    const app = Fastify().get('/', () => '')
+    await app.register(fastifyCookie)
+    const cookie = { secure: false, maxAge: maxAge as number }
+    await app.register(fastifySession, { store, secret: 'x'.repeat(32), cookie })
+    const response = await app.inject('/')
+    t.is(response.statusCode, 500)
+    t.regex(response.json().message, /^cookie.maxAge must be a finite number/)
+  }
 })
 
 test('the store passes errors to the callback, and rejects invalid options', async (t) => {
@@ -517,6 +553,16 @@ test('set() skips a write that only extends the expiry slightly', async (t) => {
   }
 })
 
+test('set() stores a fixed expiry, however little it moves', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [store] = stores(tc.clusters) as [HearsaySessions]
+  for (const days of [100, 101]) {
+    const cookie = { originalMaxAge: null, expires: inDays(days).cookie.expires.toISOString() }
+    await invoke(store, 'set', 'a', { cookie })
+    t.deepEqual(await invoke(store, 'get', 'a'), { cookie })
+  }
+})
+
 test.serial('a failed call without a callback emits a warning', async (t) => {
   await using tc = await createTestCluster(1)
   const warned = once(process, 'warning')
@@ -550,6 +596,9 @@ test('the Koa example in the manual accepts the extra arguments of koa-session',
   const more = { ctx: {}, rolling: false }
   await store?.set('one', { user: 'ada' }, 1_000, { ...more, changed: true })
   t.like(await store?.get('one', 1_000, more), { user: 'ada' })
+  // `ctx.session.maxAge` sets the expiry of one session.
+  await store?.set('two', { _expire: Date.now() + 30 * 86_400_000 }, 30 * 86_400_000, more)
+  t.is(Math.round((tc.clusters[0]?.namespace('koa-session').state.ttlMs('+two') ?? 0) / 86_400_000), 30)
   await store?.destroy('one', more)
   t.is(await store?.get('one', 1_000, more), null)
 })

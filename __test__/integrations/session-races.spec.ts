@@ -1,8 +1,10 @@
 // Session changes that race on different servers.
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
+import { deferred } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
 import { type Sessions, sessionsOf } from '../../ts/integrations/common/sessions.js'
+import { hostOf } from '../../ts/state/state.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
@@ -154,4 +156,91 @@ test('a write that lost to a renewal is not stored again over a later write or l
   await tc.converged({ timeoutMs: 60_000 })
   for (const one of clusters)
     t.deepEqual([storedOn(one, 'session 0')?.cart, storedOn(one, 'session 1')], ['pen', undefined])
+})
+
+/** A session of @fastify/session, whose first generation is its ID. */
+const ofGeneration = (generation: string, cart = 'empty') => ({
+  ...withCart(cart),
+  __fastifySessionMetadata: { generation },
+})
+const generationOn = (sessions: Sessions, sid: string) =>
+  sessions.get(sid)?.__fastifySessionMetadata?.generation
+const regenerate = (sessions: Sessions, sid: string, generation: string) =>
+  sessions.compareAndSet(sid, sid, ofGeneration(generation, 'new'), HOUR_MS, PATIENT_MS)
+
+test('a change that races with regenerate() does not bring back the old ID, or end the new one', async (t) => {
+  const { tc, servers, untilStored } = await start(t)
+  const [a, b] = servers
+  tc.delay(100)
+  const regenerated = IDS.map((sid) => regenerate(a, sid, `new ${sid}`))
+  await sleep(3)
+  const change = (sid: string) => b.compareAndSet(sid, sid, ofGeneration(sid, 'book'), HOUR_MS, PATIENT_MS)
+  await Promise.all(IDS.map(change))
+  t.false((await Promise.all(regenerated)).includes(false))
+  for (const server of servers) for (const sid of IDS) t.is(generationOn(server, sid), `new ${sid}`)
+  t.false(await change('session 0'))
+  tc.heal()
+  await tc.converged({ timeoutMs: 60_000 })
+  await untilStored('new')
+})
+
+test('of two concurrent calls of regenerate(), all servers keep the same one, which succeeds', async (t) => {
+  const { servers } = await start(t)
+  const [a, b] = servers
+  for (const sid of IDS) {
+    const [aWon, bWon] = await Promise.all([regenerate(a, sid, `a ${sid}`), regenerate(b, sid, `b ${sid}`)])
+    const winner = generationOn(a, sid)
+    t.true((aWon && winner === `a ${sid}`) || (bWon && winner === `b ${sid}`))
+    for (const server of servers) t.is(generationOn(server, sid), winner)
+  }
+})
+
+test('regenerate() fails if another server has started a later generation before it is confirmed', async (t) => {
+  const { clusters, servers } = await start(t)
+  const [a, b] = servers
+  const confirmed = deferred<unknown>()
+  spaceOf(clusters[0]).request = () => confirmed.promise
+  hostOf(clusters[0].state).durability.acknowledgements = () => new Promise(() => {})
+  const first = regenerate(a, 'session 0', 'first')
+  await until(() => generationOn(b, 'session 0') === 'first')
+  t.true(await b.compareAndSet('session 0', 'first', ofGeneration('second'), HOUR_MS, PATIENT_MS))
+  await until(() => generationOn(a, 'session 0') === 'second')
+  confirmed.resolve(1)
+  t.false(await first)
+})
+
+test('the ID from before regenerate() stays invalid, although a partition has kept it in use', async (t) => {
+  const { tc, clusters, servers } = await start(t)
+  const [a, b] = servers
+  for (const name of ['m1', 'm2']) dropMessages(clusters[0], name)
+  dropMessages(clusters[1], 'm0')
+  tc.partition([0], [1, 2])
+  for (const sid of ['session 0', 'session 1']) await regenerate(a, sid, `new ${sid}`)
+  await sleep(3)
+  t.true(await b.compareAndSet('session 0', 'session 0', ofGeneration('session 0', 'book'), HOUR_MS))
+  // After a long partition, the old generation would outlive its marker.
+  const renewed = { ...ofGeneration('session 1'), cookie: cookie(3 * HOUR_MS) }
+  t.true(await b.compareAndSet('session 1', 'session 1', renewed, HOUR_MS))
+  tc.heal()
+  await tc.converged({ timeoutMs: 60_000 })
+  await tc.kill(0)
+  for (const sid of ['session 0', 'session 1']) {
+    t.not(generationOn(b, sid), sid)
+    t.false(await b.compareAndSet(sid, sid, ofGeneration(sid), HOUR_MS))
+  }
+  await until(() => storedOn(clusters[1], 'session 1')?.cart !== 'empty', { everyMs: 100 })
+})
+
+test('a regenerate() that cannot be stored leaves the old ID valid', async (t) => {
+  await using tc = await createPatientCluster(1, { limits: { valueBytesMax: 1_024 } })
+  const [cluster] = tc.clusters as [Cluster]
+  const sessions = sessionsOf(cluster, 'sessions')
+  await sessions.set('id', ofGeneration('id'), HOUR_MS)
+  const tooLarge = ofGeneration('new', 'x'.repeat(1_024))
+  await t.throwsAsync(sessions.compareAndSet('id', 'id', tooLarge, HOUR_MS), { code: 'ERR_HEARSAY_VALUE' })
+  t.is(generationOn(sessions, 'id'), 'id')
+  await sessions.set('other', ofGeneration('other'), HOUR_MS)
+  cluster.namespace('sessions', { quota: { entriesMax: 2 } })
+  await t.throwsAsync(regenerate(sessions, 'other', 'new'), { code: 'ERR_HEARSAY_QUOTA' })
+  t.is(generationOn(sessions, 'other'), 'other')
 })

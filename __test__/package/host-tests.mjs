@@ -37,7 +37,9 @@ export const HOST_TESTS = {
     scenarios: ['nestjs'],
     companions: ['@nestjs/websockets'],
   },
-  'express-session': { specs: ['express-session'], scenarios: ['sessions'] },
+  'express-session': { specs: ['express-session', 'session-differential'], scenarios: ['sessions'] },
+  '@fastify/session': { specs: ['express-session', 'session-differential'], scenarios: ['sessions'] },
+  'koa-session': { scenarios: ['sessions'] },
   'better-auth': {
     specs: ['better-auth', 'better-auth-plugins'],
     scenarios: ['better-auth'],

@@ -38,6 +38,8 @@ const EDGE_CASES = [
   'integrations/next-tags',
   'integrations/pubsub-replay',
   'integrations/rate-limit-deploy',
+  'integrations/session-differential',
+  'integrations/session-races',
   'integrations/socket-io-differential',
   'integrations/socket-io-input',
   'integrations/socket-io-lifecycle',

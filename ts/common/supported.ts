@@ -22,6 +22,9 @@ const LIBRARY_VERSIONS = {
   '@nestjs/microservices': { entry: 'nestjs-microservices', versions: ['10.0.0', '13.0.0'] },
   '@nestjs/platform-socket.io': { entry: 'nestjs-websockets', versions: ['10.0.0', '13.0.0'] },
   'express-session': { entry: 'express-session', versions: ['1.10.0', '2.0.0'] },
+  // The store cannot tell whether the application uses these two, so they are tested but not checked at run time.
+  '@fastify/session': { entry: 'express-session', versions: ['11.0.0', '12.0.0'] },
+  'koa-session': { entry: 'express-session', versions: ['6.4.0', '8.0.0'] },
   'better-auth': { entry: 'better-auth', versions: ['1.7.0', '2.0.0'] },
   'express-rate-limit': { entry: 'rate-limit', versions: ['7.0.0', '9.0.0'] },
   '@fastify/rate-limit': { entry: 'rate-limit', versions: ['10.0.0', '12.0.0'] },

@@ -7,7 +7,7 @@ import type { EventEmitter } from 'node:events'
 // @ts-expect-error: its types are in a separate package
 import session from 'express-session'
 import { type AnyCluster, type ClusterSource, untilSynced } from '../any-cluster.js'
-import { integer, object, text } from '../common/check.js'
+import { integer, object, text, wrongArgument } from '../common/check.js'
 import { messageOf } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import { nextTick } from '../common/timers.js'
@@ -74,6 +74,16 @@ function warnOnError(error: unknown): void {
 }
 
 /**
+ * Rejects a session of `@fastify/session` whose expiry is an invalid date. After a successful write, that library
+ * would throw from the store's callback, and so crash the process.
+ */
+function checkExpiry(session: SessionData): void {
+  const isOfFastify = typeof session?.isModified === 'function'
+  if (isOfFastify && session.cookie?.expires && Number.isNaN(Number(session.cookie.expires)))
+    throw wrongArgument('cookie.maxAge', 'a finite number of milliseconds', session.cookie.originalMaxAge)
+}
+
+/**
  * A session store for express-session that replicates sessions to all servers.
  *
  * Errors go to the callbacks: `ERR_HEARSAY_VALUE` for an oversized session, `ERR_HEARSAY_KEY` for an
@@ -123,7 +133,24 @@ export class HearsaySessions extends Store {
    * stays destroyed.
    */
   set(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#runWithCallback((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
+    this.#runWithCallback((sessions) => {
+      checkExpiry(session)
+      return sessions.set(sid, session, this.#ttlMs, this.#timeoutMs)
+    }, callback)
+  }
+
+  /**
+   * Like `set`, but only if the session exists and has this generation. Otherwise the error's code is `ENOENT`.
+   * `@fastify/session` calls it since version 11.2. A generation that was replaced stays invalid on all servers.
+   */
+  compareAndSet(sid: string, generation: string, session: SessionData, callback?: SessionCallback): void {
+    this.#runWithCallback(async (sessions) => {
+      checkExpiry(session)
+      if (await sessions.compareAndSet(sid, generation, session, this.#ttlMs, this.#timeoutMs)) return
+      throw Object.assign(new Error('the session has expired, or was destroyed or regenerated'), {
+        code: 'ENOENT',
+      })
+    }, callback)
   }
 
   /**

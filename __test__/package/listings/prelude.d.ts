@@ -54,8 +54,6 @@ interface KoaApp {
 }
 
 // Packages that are not installed
-declare module '@fastify/cookie'
-declare module '@fastify/session'
 declare module '@hocuspocus/extension-database'
 declare module 'koa-session'
 declare const mercurius: import('fastify').FastifyPluginAsync<{

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
-import { promisify } from 'node:util'
+import { isDeepStrictEqual, promisify } from 'node:util'
 import { ROOT } from '../../../scripts/build/tools.mjs'
 import { until } from '../../support/until.mjs'
 
@@ -17,7 +17,9 @@ async function start(directory, seeds, options = {}) {
   const load = (file) => import(pathToFileURL(join(resolve(directory), 'dist', file)).href)
   const cluster = await (await load('index.js')).Cluster.start({ bind: '127.0.0.1:0', seeds, ...options })
   const store = new (await load('integrations/express-session.js')).HearsaySessions(cluster, PATIENT)
-  const [get, set, destroy] = ['get', 'set', 'destroy'].map((call) => promisify(store[call]).bind(store))
+  const [get, set, touch, destroy] = ['get', 'set', 'touch', 'destroy'].map((call) =>
+    promisify(store[call]).bind(store),
+  )
   const limiter = new (await load('integrations/rate-limit.js')).HearsayStore(cluster, PATIENT)
   limiter.init({ windowMs: 600_000, limit: 5 })
   const items = (await load('integrations/unstorage.js')).hearsayDriver({ cluster })
@@ -26,6 +28,7 @@ async function start(directory, seeds, options = {}) {
     cluster,
     get,
     set,
+    touch,
     destroy,
     limiter,
     items,
@@ -85,6 +88,40 @@ async function checkLaggingSessions(first, second) {
   }
 }
 
+/** Each version reads and replaces the other's renewals, and a renewal by `current` undoes no write by `older`. */
+async function checkRenewals(older, current) {
+  const session = (hours, cart) => ({
+    cookie: { expires: new Date(Date.now() + hours * 3_600_000).toISOString() },
+    cart,
+  })
+  const untilBothHave = (sid, expected) =>
+    until(`the session ${sid}`, 60_000, async () => {
+      const stored = [older, current].map(({ cluster }) =>
+        cluster.namespace('express-session').state.get(`+${sid}`),
+      )
+      const seen = [await older.get(sid), await current.get(sid), ...stored.map((one) => one?.data)]
+      return seen.every((one) => isDeepStrictEqual(one, expected))
+    })
+  for (const [sid, writer, renewer] of [
+    ['first', older, current],
+    ['second', current, older],
+  ]) {
+    await writer.set(sid, session(1, 'empty'))
+    const [renewed, changed] = [session(2, 'empty'), session(2, 'book')]
+    await renewer.touch(sid, renewed)
+    await untilBothHave(sid, renewed)
+    await writer.set(sid, changed)
+    await untilBothHave(sid, changed)
+  }
+  const changed = session(4, 'pen')
+  older.faults.delay(100)
+  const written = older.set('first', changed)
+  await sleep(3)
+  await Promise.all([written, current.touch('first', changed)])
+  older.faults.heal()
+  await untilBothHave('first', changed)
+}
+
 /** Throws unless each version sees the other's writes, logouts and hits, and takes over its counts. */
 export async function checkStores(directory) {
   for (const [first, second] of [
@@ -104,6 +141,7 @@ export async function checkStores(directory) {
         await a.set(sid, session)
         deepStrictEqual([await a.get(sid), await b.get(sid)], [null, null])
       }
+      await (first === ROOT ? checkRenewals(b, a) : checkRenewals(a, b))
       await a.items.setItem('key', 'text')
       await a.cluster.namespace('unstorage').state.spread('key', PATIENT)
       deepStrictEqual(await b.items.getItem('key'), 'text')

@@ -5,7 +5,7 @@ import { attempt } from '../../../common/errors.js'
 import { after, performance, type Timer } from '../../../common/timers.js'
 import { fallbacksOf, limitReporterOf } from '../../../internals.js'
 import { MARKER_GRACE_MS, type SessionReplica } from './replica.js'
-import { encodeFields, outranks, type Rank, type StoredSession } from './stored.js'
+import { encodeFields, hasNewerContent, outranks, type Rank, type StoredSession } from './stored.js'
 
 /** Capacity of the cache of session changes, in characters. */
 const CHANGE_CACHE_CHARS_MAX = 16_000_000
@@ -131,8 +131,11 @@ export class RecentChanges {
     // The replica's version can expire sooner, and then no earlier one may reappear.
     if (stored !== undefined && outranks(stored, write.rank)) return void this.#changes.delete(sid)
     const cached = this.#cacheWrite(sid, write, 0)
-    // Undo a concurrent renewal before the write is acknowledged. Rarer conflicts can wait for the sweep.
-    if (stored?.renewed !== undefined && outranks(write.rank, stored)) this.#repair(sid, cached)
+    // Undo a concurrent renewal, or a write of a replaced generation, before this write is acknowledged. The order
+    // of other concurrent writes can wait for the sweep.
+    const mayConflict =
+      stored !== undefined && (stored.renewed !== undefined || stored.epoch !== write.rank.epoch)
+    if (mayConflict && outranks(write.rank, stored)) this.#repair(sid, cached)
   }
 
   /** Caches a logout. `isMarked` says whether its sender has recorded it in the shared state. */
@@ -197,7 +200,7 @@ export class RecentChanges {
     const check = () => {
       if (change.text === undefined) return this.#replica.isDestroyed(sid) ? 'obsolete' : 'missing'
       const stored = this.#replica.rankOf(sid)
-      if (stored !== undefined && stored.at > change.rank.at) return 'obsolete'
+      if (stored !== undefined && hasNewerContent(stored, change.rank)) return 'obsolete'
       if (!outranks(change.rank, stored)) return 'replicated'
       if (this.#replica.isDestroyed(sid) || this.#replica.hasTombstone(sid, change.version)) return 'obsolete'
       return this.#repair(sid, change) ? 'repaired' : 'missing'

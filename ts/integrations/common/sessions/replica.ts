@@ -3,13 +3,22 @@ import { Reader } from '../../../addon/reader.js'
 import type { AnyCluster } from '../../../any-cluster.js'
 import { JsonText } from '../../../common/codec.js'
 import { callAddon } from '../../../common/errors.js'
+import { isString } from '../../../common/shapes.js'
 import type { Inbound } from '../../../messages/inbound.js'
 import { hostOf, type State } from '../../../state/state.js'
-import { decodeRank, isStoredSession, type Rank, type StoredSession, TTL_MAX_MS } from './stored.js'
+import {
+  decodeRank,
+  generationOf,
+  isStoredSession,
+  type Rank,
+  type StoredSession,
+  TTL_MAX_MS,
+} from './stored.js'
 
-/** State key prefixes for sessions, and for the markers of destroyed sessions. */
+/** State key prefixes for sessions, and for the markers of destroyed sessions and replaced generations. */
 const SESSION_PREFIX = '+'
 const DESTROYED_PREFIX = '-'
+const REPLACED_PREFIX = '^'
 /**
  * How long a marker is kept after its session would have expired. The marker must outlast any HTTP request that
  * could still write the session back.
@@ -17,6 +26,10 @@ const DESTROYED_PREFIX = '-'
 export const MARKER_GRACE_MS = 3_600_000
 /** A record of `scan` starts with its length and its kind. */
 const RECORD_HEADER_BYTES = 5
+
+/** The TTL of a marker for a session that has `remainingMs` to live. */
+const markerTtlMs = (remainingMs: number): number =>
+  Math.min(Math.ceil(Math.max(0, remainingMs)) + MARKER_GRACE_MS, TTL_MAX_MS)
 
 /** The sessions and their markers in this member's replica of the shared state. */
 export class SessionReplica {
@@ -85,8 +98,24 @@ export class SessionReplica {
    */
   markDestroyed(sid: string, remainingMs: number): void {
     this.delete(sid)
-    const ttlMs = Math.min(Math.ceil(Math.max(0, remainingMs)) + MARKER_GRACE_MS, TTL_MAX_MS)
+    const ttlMs = markerTtlMs(remainingMs)
     writeIgnoringQuotas(this.#cluster, () => this.#state.set(DESTROYED_PREFIX + sid, 1, { ttlMs }))
+  }
+
+  isReplaced(generation: string): boolean {
+    return this.#state.has(REPLACED_PREFIX + generation)
+  }
+
+  /**
+   * Records that a generation of a session is no longer valid. Unlike a logout, this counts against the quota,
+   * because one session can be regenerated any number of times.
+   */
+  markReplaced(sid: string, generation: string, remainingMs: number): void {
+    this.#state.set(REPLACED_PREFIX + generation, sid, { ttlMs: markerTtlMs(remainingMs) })
+  }
+
+  unmarkReplaced(generation: string): void {
+    this.#state.delete(REPLACED_PREFIX + generation)
   }
 
   /** Resolves with whether all live members have this replica's version of a session or its marker, or a later one. */
@@ -117,5 +146,23 @@ export class SessionReplica {
     } catch {
       // The cluster has stopped.
     }
+  }
+
+  /** Deletes a replaced generation that would outlive its marker, because it was renewed during a long partition. */
+  async watchReplacements(): Promise<void> {
+    const onMarker = (key: string, sid: string | undefined): void => {
+      if (sid === undefined) return
+      const outlivesMarker = (this.#state.ttlMs(SESSION_PREFIX + sid) ?? 0) > (this.#state.ttlMs(key) ?? 0)
+      const stored = outlivesMarker ? this.get(sid) : undefined
+      if (
+        stored !== undefined &&
+        generationOf(stored.data) === key.slice(REPLACED_PREFIX.length) &&
+        this.#state.has(key)
+      )
+        this.delete(sid)
+    }
+    await this.#inbound.watch(REPLACED_PREFIX, isString, onMarker).catch(() => {
+      // The cluster has stopped.
+    })
   }
 }

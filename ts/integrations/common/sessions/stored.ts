@@ -1,4 +1,5 @@
 // The stored form of a session: how its versions rank, and when it expires.
+import { randomInt } from 'node:crypto'
 import { show } from '../../../common/check.js'
 import { HearsayError } from '../../../common/errors.js'
 import { applicationEpochMs, epochMs } from '../../../common/timers.js'
@@ -8,6 +9,8 @@ export const TTL_MAX_MS = 31_536_000_000_000
 const FAKE_DATE_MIN_MS = 100
 /** express-session derives `originalMaxAge` from two readings of the clock, so it can shrink with each request. */
 const MAX_AGE_DRIFT_MS = 1_000
+/** koa-session asks its stores to keep a session this much longer, so that it can emit `session:expired`. */
+const KOA_GRACE_MS = 10_000
 
 /** The fields of a session cookie's JSON form that the storage reads. */
 export interface SessionCookie {
@@ -19,6 +22,16 @@ export interface SessionCookie {
 /** The fields of a session's JSON form that the storage reads. */
 export interface SessionContent {
   cookie?: SessionCookie | undefined
+  /** koa-session stores no cookie, only this expiry in epoch milliseconds. */
+  _expire?: unknown
+  /** Since version 11.2, @fastify/session keeps a session's key in `regenerate`, and replaces its generation. */
+  __fastifySessionMetadata?: { generation?: unknown } | undefined
+}
+
+/** Returns the ID under which @fastify/session knows a session. Undefined for all other sessions. */
+export function generationOf(data: SessionContent): string | undefined {
+  const generation = data.__fastifySessionMetadata?.generation
+  return typeof generation === 'string' ? generation : undefined
 }
 
 /**
@@ -26,6 +39,8 @@ export interface SessionContent {
  * renewal of outdated content. A renewal keeps the `at` of its content, so here it ranks below every later write.
  */
 export interface Rank {
+  /** Grows with each new generation, so that no write of a replaced generation ranks above its successor. */
+  epoch?: number | undefined
   /** When the content was written, by the writer's clock. It is greater than the `at` of the replaced content. */
   at: number
   /** When the expiry was last moved without a write of the content. */
@@ -40,23 +55,35 @@ const isObject = (value: unknown): value is object => typeof value === 'object' 
 const isOptionalNumber = (value: unknown): boolean => value === undefined || Number.isFinite(value)
 
 export function isStoredSession(value: unknown): value is StoredSession {
-  const { at, renewed, data } = (value ?? {}) as Partial<StoredSession>
-  return Number.isFinite(at) && isOptionalNumber(renewed) && isObject(data)
+  const { epoch, at, renewed, data } = (value ?? {}) as Partial<StoredSession>
+  return Number.isFinite(at) && isOptionalNumber(epoch) && isOptionalNumber(renewed) && isObject(data)
 }
 
 /** Whether version `a` ranks above version `b`. Every version ranks above a missing one. */
 export function outranks(a: Rank, b: Rank | undefined): boolean {
   if (b === undefined) return true
+  if (a.epoch !== b.epoch) return (a.epoch ?? 0) > (b.epoch ?? 0)
   return a.at === b.at ? (a.renewed ?? 0) > (b.renewed ?? 0) : a.at > b.at
 }
 
+/** Whether version `a` ranks above version `b` by more than a renewal. */
+export const hasNewerContent = ({ epoch, at }: Rank, b: Rank): boolean => outranks({ epoch, at }, b)
+
 /** The rank of new content. It leaves room for `cookieChangeRank` below it. */
 export const writeRank = (found: Rank | undefined, now: Now): Rank => ({
+  epoch: found?.epoch,
   at: Math.max(now.real, (found?.at ?? 0) + 2),
+})
+
+/** The rank of a new generation. Its random digits decide between two that start in the same millisecond. */
+export const generationRank = (found: Rank, now: Now): Rank => ({
+  ...writeRank(found, now),
+  epoch: Math.max(now.real * 1_000, (found.epoch ?? 0) + 1) + randomInt(1_000),
 })
 
 /** The rank of unchanged content with a later expiry. */
 export const renewalRank = (found: Rank, now: Now): Rank => ({
+  epoch: found.epoch,
   at: found.at,
   renewed: Math.max(now.real, (found.renewed ?? 0) + 1),
 })
@@ -68,16 +95,22 @@ export const cookieChangeRank = (found: Rank, now: Now): Rank => ({
 })
 
 /** Encodes the properties of a `StoredSession`, without braces. `json` is its `data`. */
-export function encodeFields({ at, renewed }: Rank, json: string): string {
-  return `"at":${at},${renewed === undefined ? '' : `"renewed":${renewed},`}"data":${json}`
+export function encodeFields({ epoch, at, renewed }: Rank, json: string): string {
+  const renewal = renewed === undefined ? '' : `"renewed":${renewed},`
+  return `"at":${at},${renewal}${epoch === undefined ? '' : `"epoch":${epoch},`}"data":${json}`
 }
 
-const ENCODED_RANK = /^\{"at":(\d+),(?:"renewed":(\d+),)?"data":\{/
+const ENCODED_RANK = /^\{"at":(\d+),(?:"renewed":(\d+),)?(?:"epoch":(\d+),)?"data":\{/
 
 /** Reads the rank of an encoded session without parsing its data. Undefined if `encodeFields` did not write it. */
 export function decodeRank(text: string): Rank | undefined {
-  const [, at, renewed] = ENCODED_RANK.exec(text) ?? []
-  return at === undefined ? undefined : { at: Number(at), renewed: renewed ? Number(renewed) : undefined }
+  const [, at, renewed, epoch] = ENCODED_RANK.exec(text) ?? []
+  if (at === undefined) return undefined
+  return {
+    epoch: epoch ? Number(epoch) : undefined,
+    at: Number(at),
+    renewed: renewed ? Number(renewed) : undefined,
+  }
 }
 
 /** Serializes a session as JSON, which is the form in which express-session compares sessions. */
@@ -99,7 +132,9 @@ export const ageOf = ({ at, renewed }: Rank, now: Now): number => now.real - (re
 
 /** Returns a session's remaining lifetime in milliseconds. `ttlMs` applies if the cookie has no expiry. */
 export function lifetimeOf(stored: StoredSession, ttlMs: number, now: Now): number {
-  const expires = stored.data.cookie?.expires
+  const { cookie, _expire } = stored.data
+  const expires =
+    cookie === undefined && typeof _expire === 'number' ? _expire + KOA_GRACE_MS : cookie?.expires
   const end = expires ? new Date(expires as string).getTime() : Number.NaN
   return Number.isNaN(end) ? ttlMs - ageOf(stored, now) : end - now.application
 }
@@ -129,11 +164,12 @@ function isSameMaxAge(a: unknown, b: unknown): boolean {
   return Math.abs(a - b) <= Math.min(MAX_AGE_DRIFT_MS, Math.abs(b) / 10)
 }
 
-/** Whether two cookies in JSON form differ at most in their expiry. */
+/** Whether two cookies in JSON form differ at most in an expiry that moves with each request. */
 export function isSameCookie(a: SessionCookie | undefined, b: SessionCookie | undefined): boolean {
   if (!isObject(a) || !isObject(b)) return a === b
   const isSame = (name: string): boolean => {
-    if (name === 'expires' || name === 'originalExpires') return true
+    // Without a `maxAge`, @fastify/session sends the stored expiry to the browser.
+    if (name === 'originalExpires' || (name === 'expires' && a.originalMaxAge !== null)) return true
     return (name === 'originalMaxAge' ? isSameMaxAge : isSameJson)(Reflect.get(a, name), Reflect.get(b, name))
   }
   return Object.keys(a).every(isSame) && Object.keys(b).every((name) => name in a || isSame(name))
