@@ -4,6 +4,7 @@ type Parser<T> = (text: string) => T
 
 export const flag: 'flag'
 export const integers: Parser<number[]>
+export const text: Parser<string>
 export const integer: Parser<number>
 export function someOf(names: string[]): Parser<string[]>
 export function setUp<T extends Record<string, Parser<unknown> | typeof flag>>(

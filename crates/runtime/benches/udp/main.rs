@@ -38,7 +38,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         rates.sort_by(f64::total_cmp);
         rates.get(RUNS / 2).copied().unwrap_or_default()
     });
-    println!("datagrams in a second of processor time, medians of {RUNS} runs");
+    println!("datagrams per second of CPU time, medians of {RUNS} runs");
     println!("bare loop  {bare:>9.0}");
     println!("member     {own:>9.0}  {:.0} %", own / bare * 100.0);
     member.stop().await;

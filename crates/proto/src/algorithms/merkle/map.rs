@@ -4,12 +4,14 @@ use std::cmp::Ordering;
 use std::ops::ControlFlow;
 use std::sync::OnceLock;
 
+use smallvec::SmallVec;
+
 /// Maximum entries in a leaf before it splits.
 pub(super) const LEAF_ENTRIES_MAX: usize = 16;
 /// The number of nibbles in a key hash. A leaf at this depth cannot split.
 pub(super) const DEPTH_MAX: usize = 64;
 /// The average memory for an entry without its key, including the nodes and their spare capacity.
-const BYTES_PER_ENTRY: usize = 200;
+const BYTES_PER_ENTRY: usize = 160;
 
 /// A map from byte strings to value hashes, with a 32-byte Merkle root. Equal maps have equal roots
 /// regardless of insertion order. Different maps have different roots, assuming that unkeyed BLAKE3 is
@@ -38,7 +40,8 @@ pub struct Diff {
 pub(super) struct Entry {
     pub(super) key_hash: [u8; 32],
     pub(super) value_hash: [u8; 32],
-    pub(super) key: Box<[u8]>,
+    /// A short key needs no allocation of its own.
+    pub(super) key: SmallVec<[u8; 16]>,
 }
 
 #[derive(Clone, Debug)]
@@ -249,6 +252,13 @@ fn find(entries: &[Entry], key_hash: &[u8; 32], depth: usize) -> Result<usize, u
     }
 }
 
+/// Makes room for another entry. After a split most leaves have one or two, and a `Vec` would start with four.
+fn reserve_entry(entries: &mut Vec<Entry>) {
+    if entries.len() < 2 {
+        entries.reserve_exact(1);
+    }
+}
+
 /// The digest of a node. The `kind` byte separates leaves from inner nodes, and all hashes have the same
 /// length, so different nodes never produce the same input.
 ///
@@ -279,6 +289,7 @@ impl Node {
         let mut parts: [Vec<Entry>; 16] = Default::default();
         for entry in entries {
             if let Some(part) = parts.get_mut(child_index(&entry.key_hash, depth)) {
+                reserve_entry(part);
                 part.push(entry);
             }
         }
@@ -334,7 +345,12 @@ impl Node {
                     _ => Change::None,
                 },
                 Err(place) => {
-                    let entry = Entry { key_hash: *key_hash, value_hash: *value_hash, key: key.into() };
+                    let entry = Entry {
+                        key_hash: *key_hash,
+                        value_hash: *value_hash,
+                        key: SmallVec::from_slice(key),
+                    };
+                    reserve_entry(entries);
                     entries.insert(place, entry);
                     if entries.len() > LEAF_ENTRIES_MAX && depth < DEPTH_MAX {
                         let entries = core::mem::take(entries);
