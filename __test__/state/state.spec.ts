@@ -3,7 +3,9 @@ import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
+import { nativeOf } from '../../ts/addon/natives.js'
 import { Cluster, type StateChange } from '../../ts/index.js'
+import { hostOf } from '../../ts/state/state.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
@@ -161,6 +163,21 @@ test('state works with the bytes codec and with a custom codec', async (t) => {
     code: 'ERR_HEARSAY_CODEC',
     message: "the value of 'x' cannot be decoded: begins with X",
   })
+})
+
+test('a value that is not UTF-8 gets a codec error, also if its key contains U+0000', async (t) => {
+  await using cluster = await Cluster.start()
+  const space = cluster.namespace('space')
+  for (const [state, key] of [
+    [cluster.state, 'a\0b'],
+    [space.state, 'plain'],
+  ] as const) {
+    nativeOf(cluster).setBytes(hostOf(state).space + key, Uint8Array.of(0xff))
+    t.throws(() => state.get(key), {
+      code: 'ERR_HEARSAY_CODEC',
+      message: `the value of '${key}' is not UTF-8`,
+    })
+  }
 })
 
 test('a 1 MiB value is read and watched intact', async (t) => {

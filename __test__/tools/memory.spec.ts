@@ -37,3 +37,26 @@ test('trees, rings and detectors report their native memory to the garbage colle
   t.deepEqual(directions, [1, 0, -1, 1, 1, 1, -1], `${kilobytes} ${stderr}`)
   t.true(changes.reduce((sum, change) => sum + change) < 200, `${kilobytes}`)
 })
+
+test('a tree keeps its content while others are collected and their IDs are reused', async (t) => {
+  const { stdout, stderr } = await child(
+    `
+    import { setImmediate as nextTurn } from 'node:timers/promises'
+    import { MerkleTree } from './dist/index.js'
+    const kept = []
+    let wrong = 0
+    for (let round = 0; round < 5; round++) {
+      for (let i = 0; i < 200; i++) {
+        const tree = new MerkleTree()
+        wrong += tree.size
+        tree.set('k' + round + '/' + i, 'value')
+        if (i % 10 === 0) kept.push([tree, tree.root()])
+      }
+      gc()
+      await nextTurn()
+    }
+    console.log(wrong, kept.filter(([tree, root]) => tree.root() === root && tree.size === 1).length)`,
+    { fromDist: true, nodeArguments: ['--expose-gc'] },
+  )
+  t.is(stdout, '0 100\n', stderr)
+})

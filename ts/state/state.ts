@@ -512,6 +512,8 @@ export class State<S extends SchemaShape = NoSchema> {
     } catch (error) {
       const { space, isBase64 } = this.#host
       if (isBase64 && codeOf(error) === 'ERR_HEARSAY_VALUE') throw explainBase64(error)
+      if (space !== '' && codeOf(error) === 'ERR_HEARSAY_CODEC')
+        throw new HearsayError('ERR_HEARSAY_CODEC', messageOf(error).replace(space, ''))
       // The key length in the addon's error includes the namespace prefix, which the caller cannot see. Add
       // the length of that prefix to the message.
       if (space === '' || codeOf(error) !== 'ERR_HEARSAY_KEY' || / got 0$/.test(messageOf(error))) throw error

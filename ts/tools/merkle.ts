@@ -43,6 +43,9 @@ export type MerkleMessage = ReturnType<Uint8Array['slice']>
  */
 export class MerkleTree {
   readonly #native: NativeMerkle
+  /** The frequent calls are static and take the tree's ID, because that is cheaper than a native method. */
+  readonly #calls = binding().NativeMerkle
+  readonly #id: number
   #isHashing = false
 
   /**
@@ -51,7 +54,8 @@ export class MerkleTree {
    * @throws `ERR_HEARSAY_ARGUMENT` for an invalid entry.
    */
   constructor(entries?: Iterable<readonly [key: string, value: string | Uint8Array]> | null) {
-    this.#native = binding().NativeMerkle.create()
+    this.#native = this.#calls.create()
+    this.#id = this.#native.id
     if (entries === undefined || entries === null) return
     if (typeof entries[Symbol.iterator] !== 'function')
       throw wrongArgument('entries', 'a Map or a list of [key, value] pairs', entries)
@@ -64,21 +68,21 @@ export class MerkleTree {
   /** Sets a key, and returns whether its value changed. */
   set(key: string, value: string | Uint8Array): boolean {
     checkKey(key)
-    if (typeof value === 'string' && value.isWellFormed()) return this.#native.setText(key, value)
-    if (types.isUint8Array(value)) return this.#native.setBytes(key, value)
+    if (typeof value === 'string' && value.isWellFormed()) return this.#calls.setText(this.#id, key, value)
+    if (types.isUint8Array(value)) return this.#calls.setBytes(this.#id, key, value)
     throw wrongArgument('value', 'a well-formed string or a Uint8Array', value)
   }
 
   /** Removes a key, and returns whether it existed. */
   delete(key: string): boolean {
     checkKey(key)
-    return this.#native.delete(key)
+    return this.#calls.delete(this.#id, key)
   }
 
   /** Returns whether the key exists. */
   has(key: string): boolean {
     checkKey(key)
-    return this.#native.has(key)
+    return this.#calls.has(this.#id, key)
   }
 
   /** Removes all keys. */
@@ -88,12 +92,12 @@ export class MerkleTree {
 
   /** Number of keys. */
   get size(): number {
-    return this.#native.size
+    return this.#calls.size(this.#id)
   }
 
   /** Returns the root hash as 64 hex digits. */
   root(): string {
-    return this.#native.root()
+    return this.#calls.root(this.#id)
   }
 
   /**

@@ -6,12 +6,13 @@ import { Agent, createServer, get } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { isMainThread, parentPort, Worker } from 'node:worker_threads'
 import type * as Hearsay from '../../../ts/index.js'
 
 declare const Bun: { serve(options: object): Hearsay.RuntimeServer & { port: number } }
 declare const Deno: { serve(options: object): Hearsay.RuntimeServer & { addr: { port: number } } }
 
-const { Cluster }: typeof Hearsay = await import('hearsay' as string)
+const { Cluster, MerkleTree }: typeof Hearsay = await import('hearsay' as string)
 const timeoutMs = 60_000
 function fail(error: unknown): never {
   console.error(error)
@@ -70,7 +71,27 @@ async function runWorker(seed: string): Promise<void> {
   await stopped
 }
 
+/** Checks the addon's fast path for frequent calls: results, errors, and calls after a stop. */
+async function checkFrequentCalls(): Promise<void> {
+  const tree = new MerkleTree([['key/0', 'value 0']])
+  assert.equal(tree.root(), '41d77d86d571ae31593764d5bcce0c22ade0301b446958ec08fffa396ca978d8')
+  assert.deepEqual(
+    [tree.set('b', Uint8Array.of(1)), tree.has('b'), tree.delete('b'), tree.size],
+    [true, true, true, 1],
+  )
+  const cluster = await Cluster.start()
+  cluster.state.set('k', 1)
+  assert.deepEqual([cluster.state.has('k'), cluster.state.get('k')], [true, 1])
+  assert.throws(() => cluster.state.set('k'.repeat(600), 1), { code: 'ERR_HEARSAY_KEY' })
+  await cluster.stop()
+  assert.throws(() => cluster.state.has('k'), { code: 'ERR_HEARSAY_STOPPED' })
+}
+
 async function runPrimary(): Promise<void> {
+  await checkFrequentCalls()
+  const thread = new Worker(fileURLToPath(import.meta.url)).on('error', fail)
+  await once(thread, 'message')
+  await thread.terminate()
   const cluster = await Cluster.start()
   cluster.state.set('greeting', 'hello')
   const worker = fork(fileURLToPath(import.meta.url), [cluster.self.address])
@@ -91,5 +112,9 @@ async function runPrimary(): Promise<void> {
   console.log(`smoke test on ${process.versions.bun ?? process.versions.deno ?? process.versions.node}`)
 }
 
-await (process.argv[2] === undefined ? runPrimary() : runWorker(process.argv[2]))
-process.exit(0)
+if (isMainThread) {
+  await (process.argv[2] === undefined ? runPrimary() : runWorker(process.argv[2]))
+  process.exit(0)
+}
+await checkFrequentCalls()
+parentPort?.postMessage('checked')

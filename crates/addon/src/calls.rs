@@ -1,10 +1,14 @@
-//! A fast path for frequently called methods.
+//! A fast path for frequent calls.
 //!
 //! For each method call, napi-rs unwraps and checks the Rust object behind `this`, which takes longer than
-//! most of these methods. A closure that captures its member avoids that cost. These methods are therefore
-//! replaced with getters on the prototype. On first access, a getter defines such a closure on the instance,
-//! which shadows the getter. This is invisible to callers, and a member allocates only the closures that it
-//! uses.
+//! most of these methods. A function that is made from a closure avoids that cost, so such functions replace
+//! the methods when the addon is loaded. The `#[napi]` declarations still generate the TypeScript types.
+//!
+//! A member lives long. Its methods become getters on the prototype, and on first access a getter defines a
+//! closure on the instance, which captures the member and shadows the getter.
+//!
+//! Creating a closure takes microseconds, which a small Merkle tree would never win back. Its frequent calls
+//! are therefore static, and take the tree's ID.
 
 use std::rc::Rc;
 
@@ -16,13 +20,23 @@ use napi_derive::napi;
 
 use crate::cluster::NativeCluster;
 use crate::convert::JsError;
+use crate::merkle::NativeMerkle;
 
 /// A type-erased method, whose arguments and result are Node-API values.
 type Call = Rc<dyn Fn(&NativeCluster, &FunctionCallContext<'_>) -> napi::Result<sys::napi_value>>;
 
 /// Replaces the methods when the addon is loaded.
 #[napi(module_exports)]
-pub fn replace_methods(exports: Object<'_>) -> napi::Result<()> {
+pub fn replace_methods(exports: Object<'_>, env: Env) -> napi::Result<()> {
+    let mut tree: Object<'_> = exports.get_named_property_unchecked("NativeMerkle")?;
+    tree.define_properties(&[
+        static_function(&env, "setText", NativeMerkle::set_text)?,
+        static_function(&env, "setBytes", NativeMerkle::set_bytes)?,
+        static_function(&env, "delete", NativeMerkle::delete)?,
+        static_function(&env, "has", NativeMerkle::has)?,
+        static_function(&env, "size", NativeMerkle::size)?,
+        static_function(&env, "root", NativeMerkle::root)?,
+    ])?;
     let class: Object<'_> = exports.get_named_property_unchecked("NativeCluster")?;
     let mut prototype: Object<'_> = class.get_named_property_unchecked("prototype")?;
     prototype.define_properties(&[
@@ -58,7 +72,13 @@ pub fn replace_methods(exports: Object<'_>) -> napi::Result<()> {
     ])
 }
 
-fn function<A>(name: &'static str, method: impl Method<A>) -> napi::Result<Property> {
+fn static_function<A>(env: &Env, name: &str, method: impl Method<Env, A>) -> napi::Result<Property> {
+    let function =
+        env.create_function_from_closure::<(), _, _>(name, move |call| method.call(call.env, &call))?;
+    Ok(Property::new().with_utf8_name(name)?.with_value(&function))
+}
+
+fn function<A>(name: &'static str, method: impl Method<NativeCluster, A>) -> napi::Result<Property> {
     accessor(name, Rc::new(move |member, call| method.call(member, call)))
 }
 
@@ -78,22 +98,22 @@ fn accessor(name: &'static str, method: Call) -> napi::Result<Property> {
     }))
 }
 
-/// A method of [`NativeCluster`] with these arguments.
-trait Method<Arguments>: 'static {
+/// A function of `Receiver` and of these arguments from JavaScript.
+trait Method<Receiver, Arguments>: 'static {
     /// Converts the arguments, calls the method and converts its result.
-    fn call(&self, member: &NativeCluster, call: &FunctionCallContext<'_>) -> napi::Result<sys::napi_value>;
+    fn call(&self, receiver: &Receiver, call: &FunctionCallContext<'_>) -> napi::Result<sys::napi_value>;
 }
 
 macro_rules! method {
     ($($argument:ident $at:literal),*) => {
-        impl<F, R, $($argument),*> Method<($($argument,)*)> for F
+        impl<Receiver, F, R, $($argument),*> Method<Receiver, ($($argument,)*)> for F
         where
-            F: Fn(&NativeCluster, $($argument),*) -> Result<R, JsError> + 'static,
+            F: Fn(&Receiver, $($argument),*) -> Result<R, JsError> + 'static,
             R: ToNapiValue,
             $($argument: FromNapiValue),*
         {
-            fn call(&self, member: &NativeCluster, call: &FunctionCallContext<'_>) -> napi::Result<sys::napi_value> {
-                result(call.env, self(member, $(argument::<$argument>(call, $at)?),*))
+            fn call(&self, receiver: &Receiver, call: &FunctionCallContext<'_>) -> napi::Result<sys::napi_value> {
+                result(call.env, self(receiver, $(argument::<$argument>(call, $at)?),*))
             }
         }
     };
@@ -125,9 +145,13 @@ fn result<R: ToNapiValue>(env: &Env, result: Result<R, JsError>) -> napi::Result
     match result {
         // SAFETY: as in `argument`.
         Ok(value) => unsafe { R::to_napi_value(env.raw(), value) },
-        Err(error) => {
-            env.throw_error(&error.reason, Some(error.status))?;
-            Err(napi::Error::from_status(Status::PendingException))
-        }
+        Err(error) => Err(throw(env, error)),
     }
+}
+
+/// Throws an error object. `Env::throw_error` would fail for a message with U+0000, as in a namespace's keys.
+#[cold]
+fn throw(env: &Env, error: JsError) -> napi::Error {
+    let thrown = env.throw(napi::JsError::from(error).into_unknown(*env));
+    thrown.err().unwrap_or_else(|| napi::Error::from_status(Status::PendingException))
 }

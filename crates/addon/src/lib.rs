@@ -20,10 +20,12 @@ mod inbox;
 mod inspection;
 mod lock_list;
 mod locks;
+mod merkle;
 mod messaging;
 mod metrics;
 mod quotas;
 mod recovery;
+mod registry;
 mod simulate;
 mod snapshots;
 mod storage;
@@ -37,8 +39,9 @@ use napi_derive::napi;
 pub use calls::replace_methods;
 pub use cluster::NativeCluster;
 pub use convert::{JsError, PhiSettings, StartOptions};
+pub use merkle::NativeMerkle;
 pub use simulate::{NativeSimulation, SimulationSettings};
-pub use tools::{NativeMerkle, NativePhi, NativeRing, RingEntry, RingTable};
+pub use tools::{NativePhi, NativeRing, RingEntry, RingTable};
 
 #[cfg(target_env = "musl")]
 #[global_allocator]

@@ -1,18 +1,15 @@
-//! The stand-alone tools: phi detector, Merkle map and hash ring.
+//! The stand-alone tools: phi detector and hash ring.
 
-use hearsay_proto::merkle::{Comparison, MerkleMap, MessageError};
 use hearsay_proto::phi::{PhiAccrualDetector, PhiError, PhiOptions};
 use hearsay_proto::ring::{HashRing, RingError, RingMember, RingOptions};
-use hearsay_proto::wire::DecodeError;
 use napi::Env;
-use napi::bindgen_prelude::{Float64ArraySlice, Uint8Array, Uint32Array};
+use napi::bindgen_prelude::{Float64ArraySlice, Uint32Array};
 use napi_derive::napi;
 
-use crate::convert::{Copied, JsError, PhiSettings, model};
+use crate::convert::{JsError, PhiSettings, model};
 use crate::external_memory::{ExternalMemory, release_on_finalize};
-use crate::text::Text;
 
-release_on_finalize!(NativePhi, NativeMerkle, NativeRing);
+release_on_finalize!(NativePhi, NativeRing);
 
 fn phi_refused(error: PhiError) -> JsError {
     let code = match error {
@@ -96,150 +93,6 @@ impl NativePhi {
     #[napi(getter)]
     pub fn samples(&self) -> u32 {
         u32::try_from(self.inner.samples()).unwrap_or(u32::MAX)
-    }
-}
-
-/// A map with a Merkle root.
-#[napi(custom_finalize)]
-pub struct NativeMerkle {
-    inner: MerkleMap,
-    memory: ExternalMemory,
-}
-
-impl NativeMerkle {
-    fn write<R>(&mut self, env: &Env, change: impl FnOnce(&mut MerkleMap) -> R) -> R {
-        let result = change(&mut self.inner);
-        self.memory.report(env, self.inner.heap_bytes());
-        result
-    }
-}
-
-#[napi]
-impl NativeMerkle {
-    /// An empty map.
-    #[napi(factory)]
-    pub fn create() -> NativeMerkle {
-        NativeMerkle { inner: MerkleMap::new(), memory: ExternalMemory::default() }
-    }
-
-    /// Sets a key to a string, encoded as UTF-8. Returns false if the value is unchanged.
-    #[napi]
-    pub fn set_text(
-        &mut self,
-        env: &Env,
-        #[napi(ts_arg_type = "string")] key: Text<128>,
-        #[napi(ts_arg_type = "string")] value: Text<256>,
-    ) -> bool {
-        self.write(env, |map| map.set(key.as_bytes(), value.as_bytes()))
-    }
-
-    /// Sets a key to bytes. Returns false if the value is unchanged.
-    #[napi]
-    pub fn set_bytes(
-        &mut self,
-        env: &Env,
-        #[napi(ts_arg_type = "string")] key: Text<128>,
-        value: Uint8Array,
-    ) -> bool {
-        self.write(env, |map| map.set(key.as_bytes(), value.as_ref()))
-    }
-
-    /// Removes a key. Returns false if it was absent.
-    #[napi]
-    pub fn delete(&mut self, env: &Env, key: String) -> bool {
-        self.write(env, |map| map.delete(key.as_bytes()))
-    }
-
-    /// Whether the map has the key.
-    #[napi]
-    pub fn has(&self, key: String) -> bool {
-        self.inner.contains(key.as_bytes())
-    }
-
-    /// Removes all keys.
-    #[napi]
-    pub fn clear(&mut self, env: &Env) {
-        self.write(env, MerkleMap::clear);
-    }
-
-    /// Number of keys.
-    #[napi(getter)]
-    pub fn size(&self) -> f64 {
-        self.inner.len() as f64
-    }
-
-    /// The Merkle root, 64 hex digits.
-    #[napi]
-    pub fn root(&self) -> String {
-        hex(&self.inner.root())
-    }
-
-    /// Returns the keys that differ between the two maps or exist in only one, in key order.
-    #[napi]
-    pub fn diff(&self, other: &NativeMerkle) -> Vec<String> {
-        let keys = self.inner.diff(&other.inner).keys;
-        keys.into_iter().map(|key| String::from_utf8_lossy(&key).into_owned()).collect()
-    }
-
-    /// Answers a question from the comparison of another map, and hashes about `work` entries at most.
-    #[napi(ts_return_type = "Buffer")]
-    pub fn answer(&self, question: &[u8], work: u32) -> Result<Copied<Vec<u8>>, JsError> {
-        self.inner.answer(question, work as usize).map(Copied).map_err(|error| malformed("question", error))
-    }
-}
-
-fn malformed(message: &str, error: MessageError) -> JsError {
-    let cause = match error {
-        MessageError::Checksum => "wrong checksum".to_owned(),
-        MessageError::Format(error) => error.to_string(),
-    };
-    let advice = "pass each question of diffRemote() to answer(), and return its bytes unchanged";
-    JsError::new("ERR_HEARSAY_CODEC", format!("cannot decode the MerkleTree {message} ({cause}); {advice}"))
-}
-
-/// A comparison of a local map with a map in another process.
-#[napi]
-pub struct NativeMerkleComparison {
-    inner: Comparison,
-}
-
-#[napi]
-impl NativeMerkleComparison {
-    /// Starts a comparison at the root of the local map.
-    #[napi(factory)]
-    pub fn create() -> NativeMerkleComparison {
-        NativeMerkleComparison { inner: Comparison::default() }
-    }
-
-    /// Works for about as long as hashing `work` entries takes. Call it until it returns true, before each question.
-    #[napi]
-    pub fn prepare(&mut self, map: &NativeMerkle, work: u32) -> bool {
-        self.inner.prepare(&map.inner, work as usize)
-    }
-
-    /// The question for the other map, or null if the comparison has finished.
-    #[napi(ts_return_type = "Buffer | null")]
-    pub fn question(&self) -> Option<Copied<Vec<u8>>> {
-        self.inner.question().map(Copied)
-    }
-
-    /// Applies the answer to the current question.
-    #[napi]
-    pub fn handle_answer(&mut self, answer: &[u8]) -> Result<(), JsError> {
-        self.inner.handle_answer(answer).map_err(|error| malformed("answer", error))
-    }
-
-    /// Takes the next differing keys in key order, or none after the last. `work` is as in `prepare`.
-    #[napi]
-    pub fn take_keys(&mut self, work: u32) -> Result<Vec<String>, JsError> {
-        let keys = self.inner.take_keys(work as usize).into_iter().map(String::from_utf8);
-        keys.collect::<Result<_, _>>().map_err(|_| malformed("answer", DecodeError::Utf8.into()))
-    }
-
-    /// Frees the comparison's memory.
-    #[napi]
-    pub fn close(&mut self) {
-        self.inner = Comparison::default();
     }
 }
 
@@ -332,9 +185,4 @@ impl NativeRing {
             names: self.inner.names().map(|name| name.unwrap_or_default().to_owned()).collect(),
         }
     }
-}
-
-/// Bytes as lower-case hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

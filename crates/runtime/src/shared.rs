@@ -108,8 +108,12 @@ pub(crate) struct SharedParts {
 
 /// Reads the clocks for the engine: the time since `origin`, and the wall clock.
 pub(crate) fn now_since(origin: Instant) -> Now {
+    Now { wall: wall_now(), mono: mono_since(origin) }
+}
+
+pub(crate) fn wall_now() -> Wall {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Now { mono: mono_since(origin), wall: Wall(u64::try_from(wall.as_millis()).unwrap_or(u64::MAX)) }
+    Wall(u64::try_from(wall.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn mono_since(origin: Instant) -> Mono {
@@ -151,7 +155,8 @@ impl Shared {
 
     /// Runs `f` on the engine under its lock. A panic stops the member, not the process.
     pub(crate) fn with<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
-        self.locked(|gossip, now| {
+        self.locked(|gossip| {
+            let now = now_since(self.origin);
             gossip.set_slept(suspended_time());
             let value = f(gossip, now);
             crate::os::memory::record_replicated_entries(gossip);
@@ -159,12 +164,12 @@ impl Shared {
         })
     }
 
-    /// Like [`Shared::with`], but skips the suspend and memory checks. Only for reads that do not depend on a
-    /// lease.
-    pub(crate) fn locked<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
+    /// Like [`Shared::with`], but reads no clock and skips the memory check. Only for reads that do not depend
+    /// on a lease.
+    pub(crate) fn locked<R>(&self, f: impl FnOnce(&mut Gossip) -> R) -> Result<R, Error> {
         let result = catch_unwind(AssertUnwindSafe(|| {
             let mut gossip = self.gossip.lock();
-            (!self.is_stopping()).then(|| f(&mut gossip, now_since(self.origin)))
+            (!self.is_stopping()).then(|| f(&mut gossip))
         }));
         match result {
             Ok(Some(value)) => Ok(value),

@@ -19,7 +19,7 @@ use crate::messages::Messages;
 use crate::metrics::Metrics;
 use crate::net::faults::Faults;
 use crate::net::resolve::check_seeds;
-use crate::shared::{Phase, SeedNames, Shared};
+use crate::shared::{Phase, SeedNames, Shared, wall_now};
 use crate::sync::lock::lock;
 
 /// Extra time to wait for a graceful leave beyond its timeout. The engine normally finishes on time, so this
@@ -92,13 +92,13 @@ impl Handle {
         Ok(result.inspect_err(|error| self.shared.limits.record_call_error(error))?)
     }
 
-    /// Returns a copy of the value of a state key. Cheaper than [`Handle::read`], which also checks whether
-    /// the machine was suspended.
+    /// Calls `read` with the value of a state key, if it has one. Cheaper than [`Handle::read`], because it reads
+    /// the clock only for a value that can expire.
     ///
     /// # Errors
     /// As [`Handle::update`].
-    pub fn value(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
-        self.shared.locked(|gossip, now| gossip.value(now, key).map(<[u8]>::to_vec))
+    pub fn value<R>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>, Error> {
+        self.shared.locked(|gossip| gossip.value_at(wall_now, key).map(read))
     }
 
     /// Returns the current metrics. After a stop, the engine's metrics are zero.

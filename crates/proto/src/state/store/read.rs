@@ -9,7 +9,7 @@ use crate::shared::entry::{Entry, NAMESPACED, NAMESPACED_END, Version};
 use crate::shared::record::{RumorId, Tree};
 use crate::shared::replica::Known;
 use crate::shared::wire::{Page, PageRecords};
-use crate::time::{Mono, Now, Second, Stamp};
+use crate::time::{Mono, Now, Second, Stamp, Wall};
 
 /// Maximum size of a PAGE message, excluding its entries.
 const PAGE_OVERHEAD_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 3;
@@ -25,7 +25,11 @@ impl Store {
 
     /// Whether the row is a tombstone or has expired.
     pub(super) fn has_expired(&self, now: Now, row: &Row<'_>) -> bool {
-        row.tombstone || self.phase_end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= now.wall.0)
+        self.has_expired_at(|| now.wall, row)
+    }
+
+    fn has_expired_at(&self, clock: impl FnOnce() -> Wall, row: &Row<'_>) -> bool {
+        row.tombstone || self.phase_end_ms(EntryMeta::of_row(row)).is_some_and(|end| end <= clock().0)
     }
 
     /// The version of the key with this hash, even if it is a tombstone.
@@ -45,7 +49,13 @@ impl Store {
 
     /// Borrows the value of a key, unless it is deleted, expired or hidden.
     pub fn value(&self, now: Now, key: &[u8]) -> Option<&[u8]> {
-        self.live_row(now, key).map(|row| row.value())
+        self.value_at(|| now.wall, key)
+    }
+
+    /// Like [`Store::value`], but calls `clock` only for a value that can expire.
+    pub fn value_at(&self, clock: impl FnOnce() -> Wall, key: &[u8]) -> Option<&[u8]> {
+        let row = self.row_of(key)?;
+        (!self.has_expired_at(clock, &row) && !self.is_hidden(&row)).then(|| row.value())
     }
 
     /// Returns the rumor ID of an entry. Reuses the stored ID where possible, because computing it takes
