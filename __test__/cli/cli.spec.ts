@@ -54,7 +54,7 @@ test('--help lists every command, and each command has its own help', async (t) 
     ([, name]) => name as string,
   )
   const wanted =
-    'agent members info health monitor event query ring join leave force-leave recover bootstrap-locks lock locks keygen version doctor simulate'.split(
+    'playground agent members info health monitor event query ring join leave force-leave recover bootstrap-locks lock locks keygen version doctor simulate'.split(
       ' ',
     )
   const pairs = ['watch members', 'kv default', 'kv get', 'kv set', 'kv delete', 'kv list', 'kv watch']

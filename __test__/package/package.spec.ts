@@ -1,4 +1,5 @@
-import { execFile } from 'node:child_process'
+import { execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
@@ -51,6 +52,14 @@ test('the example of the README runs from there: as ESM, as CommonJS, in a worke
   for (const example of packed.examples) t.true(example.ok, JSON.stringify(example))
 })
 
+test('the installed package serves the playground', async (t) => {
+  const cli = join(packed.app, 'node_modules/hearsay', manifest.bin.hearsay)
+  const child = spawn(process.execPath, [cli, 'playground', '--json'], { cwd: packed.app })
+  t.teardown(() => child.kill())
+  const [line] = await once(child.stdout, 'data')
+  t.regex(await (await fetch(JSON.parse(line).url)).text(), /<title>hearsay playground/)
+})
+
 test('what is published has no script; no dependency, and no optional dependency before a release', (t) => {
   const published = JSON.parse(readFileSync(join(packed.app, 'node_modules/hearsay/package.json'), 'utf8'))
   for (const name of ['scripts', 'dependencies', 'devDependencies']) t.false(name in published, name)
@@ -81,7 +90,7 @@ test('what is packed is small and has no sources, tests or stray binaries', (t) 
   t.log(packed.tarballs.map(({ name, unpackedSize }) => `${name} ${unpackedSize} B`).join(', '))
   // The release checks the size of the binary (`scripts/release/main.mjs pack`).
   // Written for readers, as stack traces point there; packed it has a quarter of this.
-  t.true((library?.unpackedSize ?? 0) - manualBytes < 2_300_000, `${library?.unpackedSize} bytes of library`)
+  t.true((library?.unpackedSize ?? 0) - manualBytes < 2_450_000, `${library?.unpackedSize} bytes of library`)
 })
 
 test('every page that the installed types, messages and pages name is installed too', (t) => {

@@ -38,8 +38,8 @@ test('the example of the README runs from the packed file, as it says', async (t
   t.deepEqual(stdout.trim().replace(/\d+$/, 'N').split('\n'), ['beta true', 'hello', 'token N'])
 })
 
-test('`npm run demo` and `npm test` prepare a new clone themselves', async (t) => {
-  // Without a compiler the set-up says what it lacks, so both commands have begun it.
+test('`npm run demo`, `npm run playground` and `npm test` prepare a new clone themselves', async (t) => {
+  // Without a compiler the set-up says what it lacks, so each command has begun it.
   const clone = mkdtempSync(join(tmpdir(), 'hearsay-clone-'))
   t.teardown(() => rmSync(clone, { recursive: true, force: true }))
   for (const name of ['scripts', 'package.json', 'package-lock.json'])
@@ -53,6 +53,7 @@ test('`npm run demo` and `npm test` prepare a new clone themselves', async (t) =
   const { scripts } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
   for (const [line, args] of [
     [scripts.demo, []],
+    [scripts.playground, []],
     [scripts.test, ['--only', 'ava']],
   ] as const) {
     const [program, ...rest] = line.split(' ')

@@ -41,6 +41,7 @@ const LAYERS = [
   'presence',
   'counters',
   'integrations',
+  'playground',
   'cli',
 ]
 
@@ -68,7 +69,8 @@ test('only native.ts loads the binding, and only the listed files call it', (t) 
 })
 
 test('no source imports an entry point of the package', (t) => {
-  for (const source of sources) {
+  // The playground runs its members through `hearsay/testing`, as a user's program would.
+  for (const source of sources.filter(({ name }) => name !== 'playground/fleet.ts')) {
     for (const { from } of imports(source)) t.false(['index.ts', 'testing.ts'].includes(from), source.name)
   }
 })

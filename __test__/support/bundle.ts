@@ -60,7 +60,8 @@ async function build(entry: string): Promise<string> {
     if (name.startsWith(PREFIX) && age(join(CACHE, name)) > MAX_AGE_MS)
       rmSync(join(CACHE, name), { force: true })
   }
-  await publish(join(CACHE, 'page.html'), (to) => copyFileSync(join(root, 'ts/operation/http/page.html'), to))
+  for (const name of ['page.html', 'ring-drawing.js'])
+    await publish(join(CACHE, name), (to) => copyFileSync(join(root, 'ts/operation/http', name), to))
   const esbuild = await import('esbuild')
   await publish(file, (outfile) =>
     esbuild.build({

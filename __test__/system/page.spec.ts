@@ -52,7 +52,7 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
     page.on('console', (message) => void (message.type() === 'error' && errors.push(message.text())))
     page.on('pageerror', (error) => void errors.push(error.message))
     await page.goto(url)
-    await page.getByText('All 5 live members see each other.').waitFor()
+    await page.getByText('All 5 members see each other.').waitFor()
     return page
   }
   const pages = {
@@ -71,6 +71,13 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   const page = pages['wide-light']
   const self = tc.clusters[0] as Cluster
   await page.getByText(/All 5 had answered after \d+ ms/).waitFor()
+  await page.getByText('gossip: push-pull').waitFor()
+  t.true(await page.locator('.members tr', { hasText: 'worker-1' }).getByText('role=worker').isVisible())
+  const shares = self.ring().shares()
+  t.deepEqual(
+    await page.locator('.ring li').allTextContents(),
+    shares.map(([name, share]) => `${name}${(100 * share).toFixed(share < 0.1 ? 1 : 0)}%`),
+  )
   await picture('healthy')
 
   // By keyboard alone: to the members, open the first one's details, close them.
@@ -105,6 +112,7 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   await picture('state')
   self.state.set(MARKUP, 'changed')
   await page.locator('.keys pre', { hasText: '"changed"' }).waitFor()
+  await page.locator('.keys .preview', { hasText: '"changed"' }).waitFor()
   await page.getByLabel('Show keys with this prefix').fill('flags/')
   await page.getByText('no keys that begin with flags/').waitFor()
   t.is(await page.evaluate('window.hurt'), undefined)
@@ -147,14 +155,16 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   await pill(page, 'worker-2').getByText('dead').waitFor()
   await page.getByText(/cluster: 4 alive, 1 dead/).waitFor()
   await page.locator('.log li', { hasText: /worker-2 was declared dead: suspected by / }).waitFor()
-  await page.getByText('All 4 live members see each other.').waitFor()
+  await page.getByText('Only 4 of 5 members see each other. 1 member has exited, or is across').waitFor()
 
   tc.partition([0, 1], [2, 4])
   await pill(page, 'worker-1').getByText('dead').waitFor()
+  await page.getByText('Only 2 of 5 members see each other. 3 members have exited, or are across').waitFor()
+  await until(async () => (await page.locator('.ring li').count()) === 2)
   await picture('cut')
   tc.heal()
   await pill(page, 'worker-1').getByText('alive').waitFor()
-  await page.getByText('All 4 live members see each other.').waitFor()
+  await page.getByText('Only 4 of 5 members see each other. 1 member has exited, or is across').waitFor()
   await page.locator('.log li', { hasText: /worker-1 is back/ }).waitFor()
   self.state.set('flags/beta', { on: true })
   await page.locator('.tile', { hasText: 'Keys in the state' }).getByText('1', { exact: true }).waitFor()
@@ -241,7 +251,7 @@ test('without a quorum, that problem comes first, and the last known locks stay 
 })
 
 test('a phone shows a long topic within its width, code in problems, and aligned sizes with bars', async (t) => {
-  await using own = await createTestCluster(1, { logger: {} })
+  await using own = await createTestCluster(1, { logger: {}, gossip: { mode: 'pull-only' } })
   const [self] = own.clusters as [Cluster]
   const topic = 'x'.repeat(250)
   self.state.set('large/1', 'x'.repeat(75_000))
@@ -251,6 +261,7 @@ test('a phone shows a long topic within its width, code in problems, and aligned
   t.teardown(() => clearInterval(publishing))
   const page = await newPage(t, { viewport: { width: 390, height: 900 } })
   await page.goto((await self.listen({ port: 0 })).url)
+  await page.getByText('gossip: pull-only').waitFor()
   await page.locator('.topics button').click()
   clearInterval(publishing)
   t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0)
@@ -266,7 +277,7 @@ test('pod names are shown whole, and an isolated member shows no peer as alive',
   const [self] = own.clusters as [Cluster]
   const page = await newPage(t)
   await page.goto((await self.listen({ port: 0 })).url)
-  await page.getByText('All 3 live members see each other.').waitFor()
+  await page.getByText('All 3 members see each other.').waitFor()
   for (const width of [390, 1_400]) {
     await page.setViewportSize({ width, height: 900 })
     const clipped = `[...document.querySelectorAll('html, tbody th, td')].filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.textContent)`

@@ -2,18 +2,11 @@
 // ES module re-exports it, so that a process has only one copy of the library, even if it imports it in one place and requires it in
 // another. Another ES module (`*.bundle.js`) holds the code for bundlers, which cannot turn CommonJS that requires Node's own modules into
 // an ES module.
-import {
-  appendFileSync,
-  copyFileSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs'
+import { appendFileSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, posix } from 'node:path'
 import { build, transform } from 'esbuild'
 import { generate } from './generate.mjs'
+import { livePage, playgroundPage } from './pages.mjs'
 import { ROOT, run, tools } from './tools.mjs'
 
 const DIST = join(ROOT, 'dist')
@@ -174,7 +167,8 @@ if (code === 0) {
     // Tools that compare declarations with code look for the exports at the beginning of a line.
     writeFileSync(path, code.replace(';__export(', ';\n__export('))
   }
-  copyFileSync(join(ROOT, 'ts/operation/http/page.html'), join(DIST, 'page.html'))
+  writeFileSync(join(DIST, 'page.html'), livePage())
+  writeFileSync(join(DIST, 'playground.html'), await playgroundPage(build))
   for (const name of entries) {
     // This code never runs. Tools that collect the files of a deployment read it, and find the binary through the loader.
     const root = posix.relative(posix.dirname(`dist/${name}`), '.')

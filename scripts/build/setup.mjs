@@ -182,6 +182,7 @@ function compile() {
         'crates/addon/src/events.rs',
         'tsconfig.json',
         'scripts/build/compile.mjs',
+        'scripts/build/pages.mjs',
         'native/hearsay.d.cts',
         'package-lock.json',
       ]),

@@ -48,6 +48,7 @@ const EDGE_CASES = [
   'messages/malformed/topics',
   'operation/http-input',
   'operation/slow-shutdown',
+  'playground/playground',
   'repository/documented-commands',
   'tools/simulate',
 ]

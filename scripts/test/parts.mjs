@@ -98,7 +98,7 @@ const QUICK = {
   tsc: {
     summary: 'types of the library, its tests, benchmarks and scripts',
     needs: install,
-    line: [...tools.typecheck, '--build', 'tsconfig.test.json', 'scripts/test'],
+    line: [...tools.typecheck, '--build', 'tsconfig.test.json', 'scripts/test', 'ts/playground/browser'],
   },
   ava: avaPart('every feature, with real sockets and the unoptimised addon', setupDev, QUICK_FILES),
   cargo: cargoPart('Rust tests that need no optimisation, except slow_*', QUICK_CRATES, (listing) =>

@@ -3,6 +3,7 @@ import type { Command } from './command.js'
 /** The groups of commands, in the order in which the help lists them. `load` imports a group's commands. */
 export const COMMAND_GROUPS: readonly (readonly [title: string, load: () => Promise<readonly Command[]>])[] =
   [
+    ['See how it works', async () => (await import('./playground.js')).playgroundCommands],
     ['Run a member', async () => (await import('./agent.js')).agentCommands],
     ['Inspect the cluster', async () => (await import('./members.js')).memberCommands],
     ['Find the cause of an incident', async () => (await import('./diagnose.js')).diagnoseCommands],

@@ -1,6 +1,7 @@
 import { attempt } from '../../common/errors.js'
 import type { LogLine } from '../../common/log.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
+import type { ClusterRing } from '../../coordination/ring.js'
 import { internalsOf, limitReporterOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
 import type { OperatedCluster } from '../operated.js'
@@ -27,8 +28,8 @@ const REPORT_INTERVAL_PER_MEMBER_MS = 20
 /** What a client of `/v1/events` wants in addition to events. */
 export interface FeedOptions {
   /**
-   * Whether to send this member's metrics and phi values every second, and every member's view of the cluster
-   * every few seconds.
+   * Whether to send this member's metrics and phi values every second, every member's view of the cluster
+   * every few seconds, and the hash ring when it changes.
    */
   samples: boolean
   /** Whether to send log lines: first the latest {@link REPLAYED_LOG_LINES_MAX}, then each new one. */
@@ -37,6 +38,8 @@ export interface FeedOptions {
 
 interface Client extends FeedOptions {
   readonly stream: EventStream
+  /** The version of the hash ring that the client last received. */
+  ringVersion?: string
 }
 
 function eventToJson(event: ClusterEvent): object {
@@ -51,6 +54,8 @@ export class EventFeed {
   readonly #cluster: OperatedCluster
   readonly #clients = new Set<Client>()
   #sampleTimer: NodeJS.Timeout | undefined
+  /** The hash ring with default options. It is open only while a client wants samples. */
+  #ring: ClusterRing | undefined
   readonly #recentLogLines: LogLine[] = []
   /** Whether a query for all members' reports is running, and when the latest such query started. */
   #isCollectingReports = false
@@ -100,11 +105,14 @@ export class EventFeed {
     })
     const cluster = this.#cluster
     const members = describeMembers(cluster, cluster.members({ liveness: 'all' }))
+    const { gossipMode = 'push-pull', phiThreshold = 8 } = internalsOf(cluster)
     stream.send('snapshot', {
       self: cluster.self.name,
       members,
       root: cluster.root(),
       health: rankedHealth(cluster),
+      gossipMode,
+      phiThreshold,
     })
     if (options.log) for (const line of this.#recentLogLines) stream.send('log', line)
     this.#updateSampling()
@@ -121,6 +129,8 @@ export class EventFeed {
     if (![...this.#clients].some((client) => client.samples)) {
       clearInterval(this.#sampleTimer)
       this.#sampleTimer = undefined
+      this.#ring?.close()
+      this.#ring = undefined
     } else if (this.#sampleTimer === undefined) {
       this.#sampleTimer = setInterval(() => this.#sendSample(), SAMPLE_INTERVAL_MS).unref()
       this.#sendSample()
@@ -153,9 +163,23 @@ export class EventFeed {
       voters: cluster.voters(),
     }
     this.#sendToClients('sample', sample, ({ samples }) => samples)
+    this.#sendRing()
     const due = Math.max(REPORT_INTERVAL_MS, members.length * REPORT_INTERVAL_PER_MEMBER_MS)
     if (!this.#isCollectingReports && performance.now() - this.#reportsRequestedAt >= due)
       void this.#collectReports()
+  }
+
+  /** Sends the members' shares of the hash ring to the clients that do not have its current version. */
+  #sendRing(): void {
+    this.#ring ??= this.#cluster.ring()
+    const { version } = this.#ring
+    const outdated = [...this.#clients].filter((client) => client.samples && client.ringVersion !== version)
+    if (outdated.length === 0) return
+    const shares = this.#ring.shares()
+    for (const client of outdated) {
+      client.ringVersion = version
+      client.stream.send('ring', { version, shares })
+    }
   }
 
   /**

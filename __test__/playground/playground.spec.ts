@@ -1,0 +1,164 @@
+// The playground's server and measurements. `system/playground.spec.ts` tests its page.
+import test, { type ExecutionContext } from 'ava'
+import { KEYS_MAX, MEMBERS_MAX } from '../../ts/playground/model.js'
+import { servePlayground } from '../../ts/playground/server.js'
+import { ask } from '../support/http.js'
+import { until } from '../support/until.js'
+
+async function serve(t: ExecutionContext, members: number) {
+  t.timeout(300_000)
+  const { url, playground, close } = await servePlayground({ port: 0, members, html: Buffer.from('<p>page') })
+  t.teardown(close)
+  const port = Number(new URL(url).port)
+  const post = async (body: unknown, headers: Record<string, string> = {}): Promise<string> => {
+    const sent = { 'content-type': 'application/json', ...headers }
+    const { status, text } = await ask(port, '/actions', { method: 'POST', body, headers: sent })
+    return status === 200 ? 'ok' : `${status} ${JSON.parse(text).error.message}`
+  }
+  return { url, port, playground, post }
+}
+
+test.serial('only its own page on this machine can read or control the playground', async (t) => {
+  const { url, port, playground, post } = await serve(t, 1)
+  const { origin, hostname } = new URL(url)
+  t.is(hostname, '127.0.0.1')
+  t.regex(playground.experiment.fleet.node('m1').address, /^127\.0\.0\.1:/)
+  const kill = { type: 'kill', member: 'm1' }
+  for (const headers of [
+    { origin: 'https://example.com' },
+    { origin: 'null' },
+    { origin: 'http://127.0.0.1:1', 'sec-fetch-site': 'same-site' },
+    { 'sec-fetch-site': 'cross-site' },
+    { host: 'example.com', origin: 'http://example.com', 'sec-fetch-site': 'same-origin' },
+    { 'x-forwarded-for': '192.0.2.1' },
+  ]) {
+    t.regex(await post(kill, headers), /^403 /, JSON.stringify(headers))
+    t.is((await ask(port, '/events', { headers })).status, 403, JSON.stringify(headers))
+  }
+  t.regex(await post(kill, { origin, 'content-type': 'text/plain' }), /^415 /)
+  t.is((await ask(port, '/actions')).status, 404)
+  t.is(playground.experiment.fleet.running.length, 1)
+  const linked = await ask(port, '/', { headers: { 'sec-fetch-site': 'cross-site' } })
+  t.regex(String(linked.headers['content-security-policy']), /default-src 'none'.*frame-ancestors 'none'/)
+  t.is(await post(kill, { origin, 'sec-fetch-site': 'same-origin' }), 'ok')
+  t.is(playground.experiment.fleet.running.length, 0)
+})
+
+test.serial('bad and excessive input gets a message that names the cause', async (t) => {
+  const { url, post } = await serve(t, 1)
+  const write = { type: 'write', member: 'm1', key: 'a', value: 'b' }
+  for (const [body, message] of [
+    [[], /^400 the body must be a JSON object/],
+    [{ type: 'constructor' }, /^400 type must be 'write' or /],
+    [{ ...write, member: 'm9' }, /^400 there is no member 'm9'/],
+    [{ ...write, key: '' }, /^400 key must be text of 1 to 64 characters, got 0 characters/],
+    [{ ...write, key: 'sample/1' }, /^400 keys that begin with sample\/ are reserved/],
+    [{ ...write, value: 7 }, /^400 value must be text /],
+    [{ ...write, value: 'x'.repeat(257) }, /^400 value must be text of 0 to 256 characters, got 257/],
+    [{ ...write, value: 'x'.repeat(10_000) }, /^413 the input is too long/],
+    [{ type: 'delete', member: 'm1', key: 'a' }, /^400 m1 has no value for this key/],
+    [{ type: 'configure', settings: { fanout: 17 } }, /^400 settings.fanout must be an integer in 1\.\.16/],
+    [{ type: 'configure', settings: { bind: '0.0.0.0:0' } }, /^400 unknown option settings.bind/],
+    [{ type: 'story', id: 'none' }, /^400 there is no story 'none'/],
+    [{ type: 'split' }, /^400 a split needs two members/],
+    [{ type: 'heal' }, /^400 the cluster is not split/],
+  ] as const)
+    t.regex(await post(body), message)
+  for (let n = 0; n < KEYS_MAX; n++) t.is(await post({ ...write, key: `${n}` }), 'ok')
+  t.regex(await post(write), /^400 the playground tracks at most 32 keys/)
+  t.is(await post({ ...write, key: '0' }), 'ok')
+  t.is(await post({ type: 'leave', member: 'm1' }), 'ok')
+  t.regex(await post({ ...write, key: '0' }), /^400 m1 is not running: restart it first/)
+
+  const pages = await Promise.all(Array.from({ length: 17 }, () => fetch(`${url}events`)))
+  t.deepEqual(
+    pages.flatMap(({ status }) => (status === 200 ? [] : status)),
+    [503],
+  )
+  for (const page of pages) await page.body?.cancel()
+})
+
+test.serial('the playground has at most 32 members, and restarts do not count', async (t) => {
+  const { playground, post } = await serve(t, 1)
+  // Stopped members count too, and cost no CPU time.
+  for (let n = 1; n < MEMBERS_MAX; n++) {
+    await post({ type: 'kill', member: `m${n}` })
+    t.is(await post({ type: 'add' }), 'ok')
+  }
+  t.regex(await post({ type: 'add' }), /^400 the playground has at most 32 members/)
+  t.is(await post({ type: 'restart', member: 'm1' }), 'ok')
+  t.is(playground.view.cluster.members.length, MEMBERS_MAX)
+})
+
+test.serial('hours of samples and actions do not make the view grow', async (t) => {
+  const { playground } = await serve(t, 2)
+  const { experiment } = playground
+  const { meter, detection, fleet } = experiment
+  let at = Date.now()
+  const lengthsAfter = async (seconds: number): Promise<number[]> => {
+    for (let n = 0; n < seconds; n++) {
+      at += 1_000
+      meter.sample(fleet, at)
+      detection.sample(fleet, at)
+      if (n % 10 !== 0) continue
+      detection.mark('m1', { at: 0, kind: 'silenced' })
+      await experiment.change('silence', 'm1')
+      await experiment.change('resume', 'm1')
+    }
+    // A fault at time 0 makes the view include all stored samples.
+    detection.mark('m1', { at: 0, kind: 'silenced' })
+    const { traffic, log, detection: shown } = playground.view
+    return [traffic.history.length, log.length, shown.marks.length, shown.phi.length]
+  }
+  t.deepEqual(await lengthsAfter(1_300), [120, 60, 16, 1_200])
+  t.deepEqual(await lengthsAfter(100), [120, 60, 16, 1_200])
+})
+
+test.serial('writes are kept for each mode, with the copies that the members counted', async (t) => {
+  const { playground } = await serve(t, 4)
+  for (const mode of ['push', 'pull'] as const) {
+    await playground.act({ type: 'configure', settings: { mode, intervalMs: 50, delayMs: 0 } })
+    const { fleet, meter } = playground.experiment
+    const copies = (): number =>
+      fleet.running.reduce((sum, { cluster }) => {
+        const { rumors, antiEntropy } = cluster.metrics()
+        return sum + rumors.recordsSent + antiEntropy.recordsSent
+      }, 0)
+    await until(() => meter.idleMs > 1_000)
+    const before = copies()
+    await playground.act({ type: 'write', member: 'm2', key: 'mode', value: mode })
+    await until(() => playground.view.gossip.latest?.cost !== 'measuring', { everyMs: 100 })
+    t.like(playground.view.gossip.latest, { mode, members: 4, cost: { copies: copies() - before } })
+    // Each copy has at least the key, the value and a version of 16 bytes.
+    const cost = playground.view.gossip.latest?.cost as { bytes: number; copies: number }
+    t.true(cost.bytes > 24 * cost.copies, JSON.stringify(cost))
+  }
+  t.like(playground.view.gossip.byMode, [{ value: 'push' }, { value: 'pull' }])
+
+  // A restarted member has the write once its replica has.
+  await playground.act({ type: 'kill', member: 'm1' })
+  t.like(playground.view.cluster.members[0], { condition: 'killed', hasWrite: false })
+  await playground.act({ type: 'restart', member: 'm1' })
+  await until(() => playground.experiment.fleet.node('m1').cluster.state.has('mode'))
+  t.like(playground.view.cluster.members[0], { condition: 'running', hasWrite: true, arrivalMs: null })
+
+  // A write that a fault holds back does not stand for its mode.
+  await playground.act({ type: 'silence', member: 'm4' })
+  await playground.act({ type: 'delete', member: 'm2', key: 'mode' })
+  await playground.act({ type: 'resume', member: 'm4' })
+  await until(() => playground.experiment.spread?.hasReachedAll)
+  playground.experiment.sample()
+  t.like(playground.view.gossip, {
+    latest: { value: null, cost: 'unknown' },
+    byMode: [{ value: 'push' }, { value: 'pull' }],
+  })
+})
+
+test.serial('an action of the user stops a story', async (t) => {
+  const { playground } = await serve(t, 1)
+  await playground.act({ type: 'story', id: 'failure' })
+  await until(() => playground.view.cluster.selected === 'm3')
+  t.like(playground.view.stories.current, { id: 'failure', panel: 'detection' })
+  await playground.act({ type: 'reset' })
+  t.like(playground.view, { stories: { current: null }, cluster: { members: { length: 1 } } })
+})

@@ -1,0 +1,63 @@
+import { readFileSync } from 'node:fs'
+import { runInThisContext } from 'node:vm'
+import test from 'ava'
+import type { Cluster, ClusterOptions } from '../../ts/index.js'
+import { PRESETS } from '../../ts/playground/model.js'
+import { INITIAL_SETTINGS, optionsOf } from '../../ts/playground/settings.js'
+import { createTestCluster } from '../../ts/testing.js'
+import { collect, type Line } from '../support/http.js'
+import { until } from '../support/until.js'
+
+const manual = readFileSync(new URL('../../docs/concepts/how-it-works.md', import.meta.url), 'utf8')
+const [, listing] = /## Defaults and the textbook.*?Cluster\.start\((.*?\n\})\)/s.exec(manual) ?? []
+const TEXTBOOK: ClusterOptions = runInThisContext(`(${listing})`)
+
+test("the manual's textbook options are the playground's preset", (t) => {
+  t.deepEqual(TEXTBOOK, optionsOf({ ...INITIAL_SETTINGS, ...PRESETS.textbook, intervalMs: 200 }))
+})
+
+test('the textbook options gossip to random peers, and the defaults use the relay tree', async (t) => {
+  const relays = async (options: ClusterOptions): Promise<number> => {
+    await using members = await createTestCluster(6, { ...options, logger: {} })
+    members.clusters[0]?.state.set('rumor', 1)
+    await until(() => members.clusters.every(({ state }) => state.has('rumor')))
+    return members.clusters.reduce((sum, member) => sum + (member.metrics().messagesSent.relay ?? 0), 0)
+  }
+  t.is(await relays(TEXTBOOK), 0)
+  t.true((await relays({})) > 0)
+})
+
+test('with the textbook options, phi is linear, and one ping after the threshold leads to death', async (t) => {
+  const lines: Line[] = []
+  await using members = await createTestCluster(4, { ...TEXTBOOK, logger: collect(lines) })
+  const [observer] = members.clusters as [Cluster]
+  const peers = members.clusters.slice(0, 3)
+  // One member of each pair sends the heartbeats, and the other acknowledges them.
+  const heard = (peer: Cluster): number => {
+    const { heartbeat = 0, ack = 0 } = peer.metrics().messagesReceived
+    return heartbeat + ack
+  }
+  await until(() => peers.every((peer) => peer.phi('m3') !== null && heard(peer) > 12))
+  const silencedAt = performance.now()
+  members.isolate(3)
+  const readings: { phi: number; silentMs: number }[] = []
+  await until(
+    () => {
+      const phi = observer.phi('m3')
+      if (phi !== null && observer.member('m3')?.liveness === 'alive')
+        readings.push({ phi, silentMs: performance.now() - silencedAt })
+      return peers.every((peer) => peer.member('m3')?.liveness === 'dead')
+    },
+    { everyMs: 50 },
+  )
+  // Phi is t / (mean interval × ln 10). A busy machine only lengthens the intervals, which lowers the slope.
+  const [first = { phi: 0 }] = readings
+  for (const { phi, silentMs } of readings)
+    t.true(phi - first.phi <= 0.1 + silentMs / (200 * Math.LN10), `${phi}`)
+  t.true(readings.some(({ phi }) => phi > 2))
+  const accusations = lines.filter(
+    ({ message, fields }) => message.startsWith('suspecting') && fields.member === 'm3',
+  )
+  t.true(accusations.some(({ fields }) => Number(fields.phi) >= 8 && fields.pingsUnanswered === 1))
+  t.is(observer.metrics().detector.linesOpened, 0)
+})
