@@ -8,6 +8,8 @@ export class Lab {
   ip(machine: string, command: string): void
   launcher(machine: string): string[]
   run(machine: string, line: string[]): void
+  cut(machine: string, addresses: string[], protocol?: string): void
+  heal(): void
   drop(): void
 }
 

@@ -16,6 +16,10 @@ export interface Patience {
   joinMs: number
   /** After this time, a user who left must be gone. It includes the service's grace period of 5 s. */
   leaveMs: number
+  /** Requests that start this long after a split must neither fail nor be slow. */
+  splitMs: number
+  /** This long after the heal, the servers must agree and be healthy. */
+  healMs: number
   /** No action starts while this many are unfinished. A fixed rate would overload a machine that is short of CPU. */
   actionsMax: number
 }
@@ -25,6 +29,8 @@ export const TIMED: Patience = {
   timeoutMs: 10_000,
   joinMs: 3_000,
   leaveMs: 8_000,
+  splitMs: 15_000,
+  healMs: 10_000,
   actionsMax: Infinity,
 }
 export const UNTIMED: Patience = {
@@ -32,6 +38,8 @@ export const UNTIMED: Patience = {
   timeoutMs: 60_000,
   joinMs: Infinity,
   leaveMs: Infinity,
+  splitMs: 60_000,
+  healMs: 60_000,
   actionsMax: 6,
 }
 
@@ -78,18 +86,18 @@ export class Api {
       const text = await readText(response)
       if (!expect.includes(status)) {
         const fault = status === 401 ? 'lost logins' : status === 429 ? 'wrong limits' : 'failed requests'
-        counts.fault(fault, `${method} ${path}: status ${status}`)
+        counts.requestFault(fault, start, `${method} ${path}: status ${status}`)
         return undefined
       }
       const ms = Math.round(performance.now() - start)
-      if (ms > patience.slowMs) counts.fault('slow requests', `${method} ${path}: ${ms} ms`)
+      if (ms > patience.slowMs) counts.requestFault('slow requests', start, `${method} ${path}: ${ms} ms`)
       return {
         status,
         cookie: headers['set-cookie']?.[0]?.split(';')[0],
         body: status === 200 ? JSON.parse(text) : {},
       }
     } catch (error) {
-      counts.fault('failed requests', `${method} ${path}: ${(error as Error).cause ?? error}`)
+      counts.requestFault('failed requests', start, `${method} ${path}: ${(error as Error).cause ?? error}`)
       return undefined
     }
   }

@@ -148,6 +148,14 @@ test('presence is wrong once a change is overdue, and counts once until it is ri
   t.deepEqual([TIMED.joinMs - 1, TIMED.joinMs, TIMED.leaveMs - 1, TIMED.leaveMs].map(countAt), [0, 1, 1, 2])
 })
 
+test('a failed or slow request counts again if it began after a split was to be detected', (t) => {
+  const counts = new Counts()
+  counts.detectedAt = 15
+  for (const fault of ['failed requests', 'slow requests', 'lost logins'] as const)
+    for (const start of [14, 15]) counts.requestFault(fault, start, '')
+  t.is(counts.get('failed or slow requests after detection'), 2)
+})
+
 test('jobs are cut, skipped or repeated', (t) => {
   const counts = new Counts()
   const runs = [2_000, 4_000, 4_000, 6_000].map((scheduledAt) => ({

@@ -29,7 +29,14 @@ export const FAULTS = [
   'warnings',
 ] as const
 
-export type Fault = (typeof FAULTS)[number]
+/** Only a split counts these. On hearsay they must be zero. */
+export const SPLIT_FAULTS = [
+  'failed or slow requests after detection',
+  'different state after the heal',
+  'errors after the heal',
+] as const
+
+export type Fault = (typeof FAULTS | typeof SPLIT_FAULTS)[number]
 type Total = (typeof TOTALS)[number]
 
 const EXAMPLES_MAX = 4
@@ -37,6 +44,8 @@ const EXAMPLES_MAX = 4
 export class Counts {
   /** The first occurrences of each fault, for diagnosis. */
   readonly examples: string[] = []
+  /** The time of `performance.now()` by which the servers must have detected a split. */
+  detectedAt = Infinity
   readonly #counts = new Map<Fault | Total, number>()
 
   get(name: Fault | Total): number {
@@ -52,9 +61,16 @@ export class Counts {
     if (this.get(name) <= EXAMPLES_MAX) this.examples.push(`${timeOfDay()} ${name}: ${detail.slice(0, 500)}`)
   }
 
+  /** Counts a fault of a request that began at the time `start` of `performance.now()`. */
+  requestFault(name: Fault, start: number, detail: string): void {
+    this.fault(name, detail)
+    if (start >= this.detectedAt && (name === 'failed requests' || name === 'slow requests'))
+      this.fault('failed or slow requests after detection', detail)
+  }
+
   /** The faults whose count is not zero. */
   get faults(): Fault[] {
-    return FAULTS.filter((name) => this.get(name) > 0)
+    return [...FAULTS, ...SPLIT_FAULTS].filter((name) => this.get(name) > 0)
   }
 }
 

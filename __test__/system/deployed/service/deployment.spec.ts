@@ -17,5 +17,5 @@ declare(obstacle === undefined ? TITLE : `${TITLE} (${obstacle})`, async (t) => 
   t.is(code, 0, output)
   t.regex(output, /deploy: hearsay: every count is zero/)
   for (const total of ['requests', 'messages, busy room', 'messages, quiet rooms', 'reconnects', 'jobs'])
-    t.regex(output, new RegExp(`^\\| ${total} \\| [1-9]\\d+ \\|$`, 'm'))
+    t.regex(output, new RegExp(`^\\| ${total} \\| [1-9][\\d,]+ \\|$`, 'm'))
 })

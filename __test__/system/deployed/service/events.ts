@@ -1,12 +1,18 @@
 // What happens to the service while its users count.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { FIRST_HOSTS, type Host, newSecret, type Servers } from './servers.js'
+import type { Patience } from './api.js'
+import { type Counts, FAULTS, type Fault, SPLIT_FAULTS } from './counts.js'
+import { FIRST_HOSTS, type Host } from './network.js'
+import { newSecret, type Servers } from './servers.js'
+import { split } from './split.js'
 
 export interface ServiceEvent {
-  /** Whether an operator causes it. Every count must then be zero on hearsay. */
-  isPlanned: boolean
+  /** The counts that must be zero on hearsay: all of them, if an operator causes the event. */
+  forbidden: readonly Fault[]
   onlyHearsay?: true
-  run(servers: Servers, deployments: number): Promise<void>
+  /** Whether each server runs in a network namespace. */
+  needsMachines?: true
+  run(servers: Servers, run: { deployments: number; counts: Counts; patience: Patience }): Promise<void>
 }
 
 async function deploy(servers: Servers): Promise<void> {
@@ -18,13 +24,13 @@ async function deploy(servers: Servers): Promise<void> {
 
 export const EVENTS: Record<string, ServiceEvent> = {
   deploy: {
-    isPlanned: true,
-    async run(servers, deployments) {
+    forbidden: FAULTS,
+    async run(servers, { deployments }) {
       for (let done = 0; done < deployments; done++) await deploy(servers)
     },
   },
   scale: {
-    isPlanned: true,
+    forbidden: FAULTS,
     async run(servers) {
       await servers.stop(2)
       await servers.stop(1)
@@ -36,7 +42,7 @@ export const EVENTS: Record<string, ServiceEvent> = {
   },
   /** Rotates the key in both ways: with the `hearsay` command, and then by three deployments. */
   rotate: {
-    isPlanned: true,
+    forbidden: FAULTS,
     onlyHearsay: true,
     async run(servers) {
       const [first = '', second, third] = [servers.keys[0], newSecret(), newSecret()]
@@ -51,7 +57,7 @@ export const EVENTS: Record<string, ServiceEvent> = {
     },
   },
   kill: {
-    isPlanned: false,
+    forbidden: [],
     async run(servers) {
       await servers.kill(0)
       // `RestartSec` of wiki.service.
@@ -61,7 +67,7 @@ export const EVENTS: Record<string, ServiceEvent> = {
     },
   },
   freeze: {
-    isPlanned: false,
+    forbidden: [],
     async run(servers) {
       servers.signal(0, 'SIGSTOP')
       await sleep(15_000)
@@ -70,10 +76,15 @@ export const EVENTS: Record<string, ServiceEvent> = {
     },
   },
   'lose-host': {
-    isPlanned: false,
+    forbidden: [],
     async run(servers) {
       servers.loseHost(0)
       await sleep(25_000)
     },
+  },
+  split: {
+    forbidden: SPLIT_FAULTS,
+    needsMachines: true,
+    run: (servers, { counts, patience }) => split(servers, counts, patience),
   },
 }

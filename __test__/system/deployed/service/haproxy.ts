@@ -7,17 +7,17 @@ import { Daemon, passesProbe, pathOf } from './programs.js'
 /** Starts haproxy with the configuration of the service that is installed in `project`. */
 export async function startHaproxy(
   project: string,
-  serverPorts: number[],
+  serverAddresses: string[],
 ): Promise<{ url: string; daemon: Daemon }> {
   const port = await freePort()
   let config = readFileSync(join(project, 'haproxy.cfg'), 'utf8')
-  config += serverPorts.map((one, index) => `  server web-${index + 1} 127.0.0.1:${one}\n`).join('')
+  config += serverAddresses.map((one, index) => `  server web-${index + 1} ${one}\n`).join('')
 
   const file = join(temporary('haproxy'), 'haproxy.cfg')
   writeFileSync(file, config)
   const daemon = new Daemon('haproxy', [pathOf('haproxy'), '-db', '-n', '400', '-f', file], {
     env: { PORT: String(port) },
   })
-  await daemon.ready(() => passesProbe(port))
+  await daemon.ready(() => passesProbe(`127.0.0.1:${port}`))
   return { url: `http://127.0.0.1:${port}`, daemon }
 }

@@ -14,7 +14,7 @@ const TWIN_PACKAGES = [
 type Edit = [file: string, pattern: RegExp, replacement: string]
 
 /** haproxy runs without TLS, syslog or another user. `startHaproxy` adds the servers. */
-const ON_LOOPBACK: Edit[] = [
+export const ON_LOOPBACK: Edit[] = [
   ['haproxy.cfg', /^ *(user|group|log|option httplog|server)\b.*\n/gm, ''],
   ['haproxy.cfg', /^ *bind .*/gm, '  bind "127.0.0.1:$PORT"'],
 ]

@@ -1,5 +1,5 @@
 import { execFile } from 'node:child_process'
-import { chownSync, readFileSync } from 'node:fs'
+import { appendFileSync, chownSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { must, temporary } from '../../../../scripts/build/tools.mjs'
@@ -21,29 +21,31 @@ create function slowly() returns trigger language plpgsql as 'begin perform pg_s
 create trigger slowly after insert on reports execute function slowly();`
 
 export interface Postgres {
-  url: string
+  urlAt(address: string): string
   jobRuns(): Promise<JobRun[]>
   stop(): Promise<void>
 }
 
-/** Starts the database of the service that is installed in `project`. */
-export async function startPostgres(project: string): Promise<Postgres> {
+/** Starts the database of the service that is installed in `project`. It listens on loopback and on `front`. */
+export async function startPostgres(project: string, front: string): Promise<Postgres> {
   const [cwd, port] = [temporary('postgres'), await freePort()]
   const isRoot = process.getuid?.() === 0
   if (isRoot) chownSync(cwd, NOBODY, NOBODY)
   const options = { cwd, ...(isRoot && { uid: NOBODY, gid: NOBODY }) }
   const create = ['--no-sync', '--no-locale', '--auth=trust', '--username=wiki', cwd]
   await promisify(execFile)(pathOf('initdb'), create, options)
-  const line = [pathOf('postgres'), '-D', cwd, '-F', '-h', '127.0.0.1', '-p', String(port), '-k', '']
+  appendFileSync(join(cwd, 'pg_hba.conf'), 'host all all samenet trust\n')
+  const addresses = [...new Set(['127.0.0.1', front])].join()
+  const line = [pathOf('postgres'), '-D', cwd, '-F', '-h', addresses, '-p', String(port), '-k', '']
   const server = new Daemon('postgres', line, { ...options, killSignal: 'SIGQUIT' })
 
-  const url = `postgres://wiki@127.0.0.1:${port}/postgres`
-  const query = (sql: string) => must([pathOf('psql'), '-XAtc', sql, url])
+  const urlAt = (address: string) => `postgres://wiki@${address}:${port}/postgres`
+  const query = (sql: string) => must([pathOf('psql'), '-XAtc', sql, urlAt('127.0.0.1')])
   await server.ready(async () => Boolean(await query('select 1')))
   await query(readFileSync(join(project, 'schema.sql'), 'utf8') + CONTENT)
   const runs = `select extract(epoch from scheduled_at) * 1000 as "scheduledAt", finished_at is not null as "isFinished" from job_runs`
   return {
-    url,
+    urlAt,
     jobRuns: async () => JSON.parse(await query(`select coalesce(json_agg(run), '[]') from (${runs}) run`)),
     stop: () => server.kill(),
   }

@@ -83,6 +83,6 @@ export class Daemon {
   }
 }
 
-/** Whether the service on this loopback port passes its readiness probe. */
-export const passesProbe = async (port: number): Promise<boolean> =>
-  (await fetch(`http://127.0.0.1:${port}/readyz`, { method: 'HEAD', signal: AbortSignal.timeout(5_000) })).ok
+/** Whether the service at this `ip:port` passes its readiness probe. */
+export const passesProbe = async (address: string): Promise<boolean> =>
+  (await fetch(`http://${address}/readyz`, { method: 'HEAD', signal: AbortSignal.timeout(5_000) })).ok

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { must, temporary } from '../../../../scripts/build/tools.mjs'
 import { freePort } from '../../../support/ports.mjs'
 import { type Counts, countLogLine, JOB_INTERVAL_MS, timeOfDay } from './counts.js'
+import { FIRST_HOSTS, type Host, type Network, nameOf } from './network.js'
 import { Daemon, passesProbe } from './programs.js'
 import type { RedisGroup } from './sentinel.js'
 
@@ -13,14 +14,11 @@ const STOP_TIMEOUT_MS = 30_000
 
 export const newSecret = (): string => randomBytes(32).toString('base64')
 
-/** The index of a host. The first three run from the start, and are the seeds. */
-export type Host = 0 | 1 | 2 | 3
-export const FIRST_HOSTS: Host[] = [0, 1, 2]
-
 type Ports = Record<'http' | 'cluster' | 'admin', number>
 
 interface Setup {
   project: string
+  network: Network
   databaseUrl: string
   /** If set, the servers run the twin. */
   redis: RedisGroup | undefined
@@ -33,6 +31,8 @@ export class Servers {
   /** Where warnings are counted, while the service has users. */
   counts: Counts | undefined
   readonly ports: [Ports, Ports, Ports, Ports]
+  readonly network: Network
+  readonly redis: RedisGroup | undefined
   readonly #setup: Setup
   readonly #running = new Map<Host, Daemon>()
   readonly #storage = temporary('storage')
@@ -46,41 +46,53 @@ export class Servers {
   private constructor(setup: Setup, ports: Servers['ports']) {
     this.#setup = setup
     this.ports = ports
+    this.network = setup.network
+    this.redis = setup.redis
+  }
+
+  /** The `ip:port` of one of a host's listeners. */
+  addressOf(host: Host, listener: keyof Ports): string {
+    return `${this.network.addressOf(host)}:${this.ports[host][listener]}`
   }
 
   /** Resolves when the server is ready. */
   async start(host: Host): Promise<void> {
-    const { project, databaseUrl, redis } = this.#setup
+    const { project, network, databaseUrl, redis } = this.#setup
     const [name, ports] = [nameOf(host), this.ports[host]]
     const env = {
       ...this.#secrets,
+      PATH: process.env.PATH,
       NODE_ENV: 'production',
-      HOST: '127.0.0.1',
+      HOST: network.addressOf(host),
       PORT: String(ports.http),
       CLUSTER_PORT: String(ports.cluster),
       ADMIN_PORT: String(ports.admin),
       HEARSAY_NAME: name,
-      HEARSAY_SEEDS: FIRST_HOSTS.map((seed) => `127.0.0.1:${this.ports[seed].cluster}`).join(),
+      HEARSAY_SEEDS: FIRST_HOSTS.map((seed) => this.addressOf(seed, 'cluster')).join(),
       HEARSAY_BOOTSTRAP_EXPECT: '2',
       HEARSAY_KEYS: this.keys.join(),
       STATE_DIRECTORY: join(this.#storage, name),
       REPORT_SCHEDULE: `*/${JOB_INTERVAL_MS / 1_000} * * * * *`,
       DATABASE_URL: databaseUrl,
       // Each server asks the sentinel on its own host first.
-      SENTINEL_PORTS: redis && FIRST_HOSTS.map((next) => redis.sentinelPorts[(host + next) % 3]).join(),
+      SENTINELS: redis && FIRST_HOSTS.map((next) => redis.sentinels[(host + next) % 3]).join(),
     }
     const onLine = (line: string) => {
       this.#log(host, line)
       if (this.counts) countLogLine(this.counts, name, line)
     }
     const script = redis ? 'dist/redis/server.js' : 'dist/server.js'
-    const server = new Daemon(name, [process.execPath, script], { cwd: project, env, onLine })
+    const server = new Daemon(name, [...network.launcher(host), process.execPath, script], {
+      cwd: project,
+      env,
+      onLine,
+    })
     this.#running.set(host, server)
     void server.exited.then((code) => {
       this.#log(host, `exited with ${code}`)
       if (this.#running.get(host) === server) this.counts?.fault('warnings', `${name} crashed with ${code}`)
     })
-    await server.ready(() => passesProbe(ports.http))
+    await server.ready(() => passesProbe(this.addressOf(host, 'http')))
     this.#log(host, 'ready')
   }
 
@@ -110,8 +122,16 @@ export class Servers {
 
   /** Runs the installed `hearsay` command against the first server. */
   async command(...words: string[]): Promise<void> {
-    const env = { ...this.#secrets, HEARSAY_HTTP: `127.0.0.1:${this.ports[0].admin}` }
+    const env = { ...this.#secrets, HEARSAY_HTTP: this.addressOf(0, 'admin') }
     await must([process.execPath, join(this.#setup.project, 'node_modules/.bin/hearsay'), ...words], { env })
+  }
+
+  /** Reads a path of a member's HTTP API. */
+  async admin<T>(host: Host, path: string): Promise<T> {
+    const headers = { authorization: `Bearer ${this.#secrets.HEARSAY_TOKEN}` }
+    const response = await fetch(`http://${this.addressOf(host, 'admin')}${path}`, { headers })
+    if (!response.ok) throw new Error(`${nameOf(host)} answered ${path} with status ${response.status}`)
+    return (await response.json()) as T
   }
 
   async close(): Promise<void> {
@@ -129,5 +149,3 @@ export class Servers {
     appendFileSync(this.#setup.logFile, `${timeOfDay()} ${nameOf(host)} ${line}\n`)
   }
 }
-
-const nameOf = (host: Host): string => `web-${host + 1}`

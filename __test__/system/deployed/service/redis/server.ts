@@ -19,9 +19,10 @@ const database = new Database(env('DATABASE_URL'), logger)
 // During a failover, commands wait and are then sent to the new primary.
 const redis = new Redis({
   name: 'wiki',
-  sentinels: env('SENTINEL_PORTS')
+  sentinels: env('SENTINELS')
     .split(',')
-    .map((port) => ({ host: env('HOST'), port: Number(port) })),
+    .map((address) => address.split(':'))
+    .map(([host = '', port]) => ({ host, port: Number(port) })),
   // A lost host closes no connection, so only the sentinels can report a failover.
   failoverDetector: true,
   sentinelCommandTimeout: 500,
