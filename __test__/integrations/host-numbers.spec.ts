@@ -114,7 +114,8 @@ test('node-cron runs a task whose lease is a string, a fraction or Infinity', as
 test('a NestJS application whose delay is a string shuts down', async (t) => {
   const module = HearsayModule.forRoot({}, { delayMs: '0' as never, ...PATIENT })
   const app = await NestFactory.createApplicationContext(module, { logger: false })
-  await t.notThrowsAsync((app as unknown as { close(signal: string): Promise<void> }).close('SIGTERM'))
+  t.teardown(() => app.close())
+  await t.notThrowsAsync(app.get('hearsay leaving').beforeApplicationShutdown('SIGTERM'))
 })
 
 test("a 'use cache' entry and a tag can expire at Infinity", async (t) => {
