@@ -1,10 +1,11 @@
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, posix } from 'node:path'
 import test from 'ava'
 import { explainBundled } from '../../ts/addon/platform.js'
 import { checkVersionRange, HOSTS, installedVersion } from '../../ts/common/supported.js'
 import { HOST_TESTS } from '../package/host-tests.mjs'
+import { listingsIn, read } from '../package/listings/manual.js'
 
 const range = ['4.4.0', '6.0.0'] as const
 
@@ -41,12 +42,46 @@ test('installedVersion() finds the version of a library that does not export its
 test('the manual lists the versions that the run-time check accepts, and each library has tests', (t) => {
   const page = readFileSync(new URL('../../docs/production/toolchains.md', import.meta.url), 'utf8')
   t.deepEqual(
-    page.split('\n').filter((line) => line.startsWith('| `hearsay/')),
+    page.split('\n').filter((line) => /^\| `hearsay[/`]/.test(line)),
     Object.entries(HOSTS).map(
-      ([library, { entry, versions }]) => `| \`hearsay/${entry}\` | ${library} | ${versions.join(' | ')} |`,
+      ([library, { entry, versions }]) =>
+        `| \`${posix.join('hearsay', entry)}\` | ${library} | ${versions.join(' | ')} |`,
     ),
   )
   t.deepEqual(Object.keys(HOST_TESTS), Object.keys(HOSTS))
+})
+
+/** Packages in listings that are handed no part of hearsay. */
+const BYSTANDERS = ['@fastify/cookie', 'socket.io-client', 'vitest', 'ws', 'zod']
+/** The package of each name that the listings' prelude declares in place of a package that is not installed. */
+const PACKAGE_OF: Record<string, string> = {
+  mercurius: 'mercurius',
+  CacheModule: '@nestjs/cache-manager',
+  defineNitroPlugin: 'nitropack',
+}
+
+test('each library that a listing of the manual plugs into has supported versions', (t) => {
+  // The prelude declares the names that listings use without an import.
+  const prelude = read('__test__/package/listings/prelude.d.ts')
+  const code = [prelude, ...listingsIn('js', 'ts').map(({ code }) => code)].join('\n')
+  const imported: string[] =
+    code.match(/(?<=\b(from |import |module |import\(|require\()')(@[\w-]+\/)?\w[\w.-]*(?=['/])/g) ?? []
+  const uninstalled = /Packages that are not installed\n(.*?)\n\n/s.exec(prelude)?.[1] ?? ''
+  const declared: string[] = uninstalled.match(/(?<=^declare (const|function) )\w+/gm) ?? []
+  t.true(imported.includes('aedes') && declared.includes('mercurius'))
+  const companions = Object.values(HOST_TESTS).flatMap((tests) => tests.companions ?? [])
+  const known = ['hearsay', ...Object.keys(HOSTS), ...companions, ...BYSTANDERS]
+  const used = [...imported, ...declared.map((name) => PACKAGE_OF[name] ?? name)]
+  t.deepEqual(
+    used.filter((name) => !known.includes(name)),
+    [],
+  )
+})
+
+test('installedVersion() finds each supported library that the repository has', (t) => {
+  const { devDependencies } = JSON.parse(read('package.json'))
+  for (const library of Object.keys(HOSTS).filter((name) => name in devDependencies))
+    t.is(installedVersion(import.meta.url, library), devDependencies[library], library)
 })
 
 test('the error in a bundle names the setting for Nitro 3', (t) => {

@@ -4,7 +4,7 @@
 // The last line is `N passed, N failed`.
 import '@oxc-node/core/register'
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { join, posix, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { choose, must, ROOT, run, tally, temporary, tools } from '../../scripts/build/tools.mjs'
 import { installOnce, linkDevDependencies, OBSTACLE } from '../system/deployed/project.mjs'
@@ -21,7 +21,7 @@ const ends = choose(positionals.join() || undefined, ['oldest', 'newest'])
 const chosen = choose(values.only, Object.keys(HOSTS))
 const root = values.directory ? resolve(values.directory) : temporary('hosts')
 
-/** @param {'specs' | 'scenarios'} kind */
+/** @param {'specs' | 'comparisons' | 'scenarios'} kind */
 const testsOf = (kind) => [...new Set(chosen.flatMap((host) => HOST_TESTS[host][kind] ?? []))]
 
 /**
@@ -78,7 +78,10 @@ for (const end of ends) {
   for (const path of [
     'ts',
     '__test__',
+    'docs/grafana',
     'docs/integrations',
+    'docs/prometheus',
+    'docs/reference',
     'native',
     'dist',
     'package.json',
@@ -86,11 +89,15 @@ for (const end of ends) {
     'tsconfig.json',
   ])
     cpSync(join(ROOT, path), join(copy, path), { recursive: true })
-  for (const spec of testsOf('specs')) {
-    const { code, output } = await run([...tools.ava, `__test__/integrations/${spec}.spec.ts`], {
-      quiet: true,
-      cwd: copy,
-    })
+  const comparisons = end === 'newest' ? testsOf('comparisons').map((name) => `differential/${name}`) : []
+  for (const spec of [...testsOf('specs'), ...comparisons]) {
+    const { code, output } = await run(
+      [...tools.ava, posix.join('__test__/integrations', `${spec}.spec.ts`)],
+      {
+        quiet: true,
+        cwd: copy,
+      },
+    )
     say(code === 0, `${end}, ${spec}.spec.ts${code === 0 ? '' : `\n${output}`}`)
   }
   for (const scenario of values['no-deployed'] ? [] : testsOf('scenarios')) {

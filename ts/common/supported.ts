@@ -8,12 +8,13 @@ export type VersionRange = readonly [from: string, below: string]
 
 /** A library that one of hearsay's entry points integrates with. */
 export interface Host {
-  /** The import path, without `hearsay/`. */
+  /** The import path, without `hearsay/`; empty for `hearsay` itself. */
   readonly entry: string
   readonly versions: VersionRange
 }
 
-const LIBRARY_VERSIONS = {
+/** The libraries whose version is checked at run time. Each must be an optional peer in package.json. */
+const CHECKED = {
   next: { entry: 'next', versions: ['16.0.0', '17.0.0'] },
   // The minimum is the Socket.IO version that NestJS 10.0 depends on.
   'socket.io': { entry: 'socket.io', versions: ['4.6.2', '5.0.0'] },
@@ -22,9 +23,6 @@ const LIBRARY_VERSIONS = {
   '@nestjs/microservices': { entry: 'nestjs-microservices', versions: ['10.0.0', '13.0.0'] },
   '@nestjs/platform-socket.io': { entry: 'nestjs-websockets', versions: ['10.0.0', '13.0.0'] },
   'express-session': { entry: 'express-session', versions: ['1.10.0', '2.0.0'] },
-  // The store cannot tell whether the application uses these two, so they are tested but not checked at run time.
-  '@fastify/session': { entry: 'express-session', versions: ['11.0.0', '12.0.0'] },
-  'koa-session': { entry: 'express-session', versions: ['6.4.0', '8.0.0'] },
   'better-auth': { entry: 'better-auth', versions: ['1.7.0', '2.0.0'] },
   'express-rate-limit': { entry: 'rate-limit', versions: ['7.0.0', '9.0.0'] },
   '@fastify/rate-limit': { entry: 'rate-limit', versions: ['10.0.0', '12.0.0'] },
@@ -39,10 +37,34 @@ const LIBRARY_VERSIONS = {
 } as const
 
 /**
+ * The libraries that are only tested. hearsay cannot tell whether the application uses the copy that it would
+ * find: ESLint, for example, installs keyv 4.
+ */
+const UNCHECKED = {
+  '@fastify/session': { entry: 'express-session', versions: ['11.0.0', '12.0.0'] },
+  'koa-session': { entry: 'express-session', versions: ['6.4.0', '8.0.0'] },
+  keyv: { entry: 'cache', versions: ['5.6.0', '7.0.0'] },
+  'cache-manager': { entry: 'cache', versions: ['7.2.9', '8.0.0'] },
+  '@nestjs/cache-manager': { entry: 'cache', versions: ['12.0.5', '13.0.0'] },
+  unstorage: { entry: 'unstorage', versions: ['1.17.6', '2.0.0'] },
+  nitropack: { entry: 'unstorage', versions: ['2.14.0', '3.0.0'] },
+  aedes: { entry: 'mqemitter', versions: ['1.2.0', '2.0.0'] },
+  mercurius: { entry: 'mqemitter', versions: ['16.14.2', '17.0.0'] },
+  'graphql-yoga': { entry: 'pubsub', versions: ['5.24.6', '6.0.0'] },
+  '@trpc/server': { entry: 'pubsub', versions: ['11.25.2', '12.0.0'] },
+  express: { entry: '', versions: ['5.3.0', '6.0.0'] },
+  fastify: { entry: '', versions: ['5.12.10', '6.0.0'] },
+  'prom-client': { entry: '', versions: ['15.1.3', '16.0.0'] },
+} as const
+
+/**
  * The supported versions of each library that hearsay integrates with. The run-time check, the table in
  * docs/production/toolchains.md and `test:package -- hosts` are all based on this list.
  */
-export const HOSTS: Readonly<Record<keyof typeof LIBRARY_VERSIONS, Host>> = LIBRARY_VERSIONS
+export const HOSTS: Readonly<Record<keyof typeof CHECKED | keyof typeof UNCHECKED, Host>> = {
+  ...CHECKED,
+  ...UNCHECKED,
+}
 
 /**
  * The version of a library as `require` resolves it from `file`; undefined if it is not installed, or is
@@ -81,7 +103,7 @@ const isOlderThan = (version: string, other: string): boolean =>
  * too old, and warns if it is newer than the supported range. The check happens at run time, because a strict
  * peer dependency could prevent hearsay from installing.
  */
-export function checkVersion(library: keyof typeof HOSTS): void {
+export function checkVersion(library: keyof typeof CHECKED): void {
   if (checkedLibraries.has(library)) return
   const { entry, versions } = HOSTS[library]
   // The application and hearsay may resolve different copies of the library. One supported copy is enough.
