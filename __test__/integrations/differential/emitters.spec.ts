@@ -52,7 +52,10 @@ class Inbox {
   }
 }
 
-/** Each server has two engines, which share their events. A subscriber's slot is its name on its server. */
+/**
+ * Each server has two engines, which share their events. A subscriber's slot is its name on its server.
+ * Difference: the error of a subscriber does not reach the publisher. So none throws here.
+ */
 function graphqlApplication(engines: Untyped[][]): Application {
   const inbox = new Inbox()
   const cancels = new Map<string, () => unknown>()
