@@ -30,6 +30,7 @@ mod leave;
 mod liveness_connections;
 mod locks;
 mod logging;
+mod merge;
 mod messages;
 mod mtu;
 mod notice_limiter;

@@ -1,23 +1,20 @@
-//! Merges member records and entries, reports changes to the components and the user, and replicates them.
+//! Merges member records, reports changes to the components and the user, and replicates them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
-use crate::replication::rumors::HOP_REQUESTED;
 use crate::replication::sync::members::MemberIndex;
 use crate::replication::sync::{Arrived, Divergence, Found, MergeOutcome};
 use crate::shared::budget::Class;
-use crate::shared::entry::writer::Writer;
-use crate::shared::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
-use crate::shared::history::DiscardReason;
+use crate::shared::entry::{Entry, Version};
 use crate::shared::member::{Claim, HAS_STORAGE, Liveness, Member, MemberId};
 use crate::shared::output::{Change, ChangeKind, Event};
-use crate::shared::record::{EntryHash, Record, RumorId, Tree};
+use crate::shared::record::{Record, RumorId, Tree};
 use crate::shared::replica::{Replica, Replicas};
 use crate::shared::roster::{Merged, Roster};
 use crate::shared::wire::{Compared, HOP_COLD, Message, Span};
-use crate::state::store::{MergedEntry, PREFETCHED_ENTRIES, RefusedEntry, Retention, Store, is_discard};
+use crate::state::store::Store;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
 
 /// How a record arrived, which determines how it is forwarded.
@@ -39,7 +36,7 @@ pub(super) enum Source {
 
 impl Source {
     /// The hop count with which to gossip the record, or `None` if it is not gossiped.
-    fn next_hop(self) -> Option<u8> {
+    pub(super) fn next_hop(self) -> Option<u8> {
         match self {
             Source::Rumor(hop) | Source::Repair(hop) => Some(hop.saturating_add(1)),
             Source::Relay(_) | Source::Quiet | Source::Page => None,
@@ -152,7 +149,7 @@ impl Gossip {
 
     /// Reports a record's arrival to the components, so that they stop requesting it. Returns whether
     /// anti-entropy had requested it (`S5`).
-    fn record_arrived(&mut self, now: Now, id: RumorId, outcome: MergeOutcome) -> Arrived {
+    pub(super) fn record_arrived(&mut self, now: Now, id: RumorId, outcome: MergeOutcome) -> Arrived {
         let is_new = outcome == MergeOutcome::Stored;
         self.rumors.handle_arrived(now, id);
         self.transfer.handle_arrived(now, id, &self.roster);
@@ -253,181 +250,6 @@ impl Gossip {
         self.relay.forget(old);
         self.with_forming(now, |forming, cx| forming.handle_replaced(cx, old));
         self.observed_addresses.forget(old);
-    }
-
-    /// Whether an entry only extends the TTL of an ephemeral value that this member has. A renewal keeps
-    /// almost the original timestamp, so it looks old even if it was just written.
-    fn is_ephemeral_renewal(&self, now: Now, entry: EntryRef<'_>) -> bool {
-        !entry.tombstone
-            && is_ephemeral_ttl(entry.ttl_ms)
-            && self.store.get(now, entry.key).is_some_and(|held| {
-                held.is_ephemeral()
-                    && held.version.writer == entry.version.writer
-                    && held.version.stamp.0.checked_add(1) == Some(entry.version.stamp.0)
-            })
-    }
-
-    /// Whether an entry may resurrect a deleted value (`S7`): it is so old that its tombstone may have
-    /// expired, and its sender may have missed the delete.
-    pub(super) fn may_be_deleted(
-        &self,
-        now: Now,
-        from: MemberId,
-        entry: EntryRef<'_>,
-        source: Source,
-    ) -> bool {
-        self.staleness.is_old(now, entry.version.stamp)
-            && !self.staleness.accepts_old(now, from, source == Source::Page, &self.roster)
-            && !self.is_ephemeral_renewal(now, entry)
-    }
-
-    /// Merges the entries of a batch or page. Each is copied only for its own merge, so the allocator reuses
-    /// the same few blocks. Returns whether the store had room for all of them.
-    pub(super) fn merge_entries(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        entries: &[EntryRef<'_>],
-        source: Source,
-    ) -> bool {
-        let mut has_room = true;
-        let mut hashes = Vec::with_capacity(PREFETCHED_ENTRIES);
-        for entries in entries.chunks(PREFETCHED_ENTRIES) {
-            hashes.extend(entries.iter().map(|entry| self.hasher().borrowed_entry(*entry)));
-            hashes.iter().for_each(|hash| self.store.prefetch(hash.key_hash));
-            for (entry, hash) in entries.iter().zip(hashes.drain(..)) {
-                let entry = Arc::new(entry.to_entry());
-                has_room &=
-                    self.merge_entry(now, from, &entry, hash, source) || self.store.can_accept(&entry);
-            }
-        }
-        has_room
-    }
-
-    /// Merges an entry; the higher version wins. Returns whether the entry was stored.
-    fn merge_entry(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        entry: &Arc<Entry>,
-        hash: EntryHash,
-        source: Source,
-    ) -> bool {
-        let rumor = hash.rumor();
-        if source == Source::Rumor(HOP_REQUESTED) {
-            self.rumors.handle_response(from, rumor);
-        }
-        if self.may_be_deleted(now, from, entry.borrowed(), source) {
-            self.record_arrived(now, rumor, MergeOutcome::Rejected);
-            self.staleness.exchange.record_gap(now.mono);
-            self.traffic.dropped_records_refused += 1;
-            return false;
-        }
-        if let Some(delete) = self.store.repeated_delete(now, hash.key_hash, entry)
-            && !self.is_unsupported_writer(entry.version.writer)
-        {
-            self.record_arrived(now, rumor, MergeOutcome::Known);
-            if self.merge_entry(now, from, &delete, self.hasher().entry(&delete), Source::Quiet) {
-                self.spread_own(now, delete);
-            }
-            return false;
-        }
-        if entry.is_ephemeral() {
-            self.expect_writer(entry.version.writer);
-        }
-        let merged = self.store.merge_hashed(now, entry, &hash);
-        self.record_merged_entry(now, entry, &merged, source);
-        let is_new = matches!(merged, MergedEntry::Accepted { .. });
-        let outcome = match merged {
-            MergedEntry::Refused(RefusedEntry::Full) => MergeOutcome::StoreFull,
-            MergedEntry::Refused(why) if why != RefusedEntry::Old => MergeOutcome::Rejected,
-            _ => MergeOutcome::of(is_new),
-        };
-        let arrived = self.record_arrived(now, rumor, outcome);
-        if arrived.wanted && matches!(source, Source::Repair(_)) {
-            self.sync.uncount_streamed_record();
-        }
-        if outcome == MergeOutcome::StoreFull && (arrived.wanted || matches!(source, Source::Repair(_))) {
-            self.pause_repair(now, from);
-        }
-        if let Source::Relay(span) = source
-            && !matches!(merged, MergedEntry::Stale { .. })
-        {
-            self.relay.handle_record(now.mono, Record::Entry(entry.clone()), rumor, span, is_new);
-        }
-        if matches!(merged, MergedEntry::Stale { .. } | MergedEntry::Known)
-            && matches!(source, Source::Rumor(_))
-        {
-            self.rumors.handle_known_record(from, rumor);
-        }
-        let (key, version) = (&entry.key, entry.version);
-        match merged {
-            MergedEntry::Accepted { entry, before } => {
-                self.staleness.handle_accepted(entry.version.stamp);
-                match before.filter(|before| is_discard(before.version, version)) {
-                    Some(_) if !version.is_repeated() => {
-                        self.discards.record(now.mono, DiscardReason::YoungHistory, 1)
-                    }
-                    Some(before) if before.live => {
-                        self.discards.record_repeated_delete(now.mono);
-                        self.staleness.merge.record_removal(now.mono);
-                    }
-                    _ => {}
-                }
-                let renewed = before.is_some_and(|b| b.live && b.renewed);
-                if !renewed {
-                    self.emit_stored_entry(&entry, before.is_some_and(|b| b.live));
-                }
-                self.join.record_entry(entry.version.stamp);
-                // Defaults and renewed ephemeral values have old stamps, but were not missed.
-                if !entry.version.stamp.is_default() && !entry.is_ephemeral() {
-                    self.locking.missed_writes.record_entry(now.mono, entry.version.stamp.second());
-                }
-                self.acknowledge_entry(now, &entry);
-                self.notify_handover_of_entry(now, &entry, rumor);
-                let hop = match source {
-                    Source::Relay(_) => None,
-                    _ => source.next_hop().or(arrived.hot.then_some(HOP_COLD)),
-                };
-                match hop {
-                    Some(hop) => {
-                        self.rumors.put_entry(now, entry, rumor, hop, false, &mut self.rng);
-                    }
-                    None => self.rumors.drop_entry(&entry.key),
-                }
-                if let Some(before) = before.filter(|b| Retention::of(b.version) > Retention::of(version)) {
-                    self.inherit_retention(now, key, before.version);
-                }
-            }
-            MergedEntry::Stale { newer } => {
-                if arrived.wanted || matches!(source, Source::Repair(_)) {
-                    self.sync.handle_stale(now, from, newer);
-                }
-                if Writer::of(version).is_update() && self.store.version_of(key) < Some(version) {
-                    self.remind_of_births(now, from);
-                }
-                self.inherit_retention(now, key, version);
-            }
-            MergedEntry::Known => {}
-            // Entries that are kept only briefly (`S10`) often expire while a member is paused or
-            // partitioned. Their late arrival is normal, so it is not counted as a rejection.
-            MergedEntry::Refused(RefusedEntry::Old)
-                if matches!(Writer::of(version), Writer::Retained { .. }) => {}
-            MergedEntry::Refused(why) => {
-                self.traffic.dropped_records_refused += 1;
-                let writer = self.writer_of(version);
-                if why == RefusedEntry::Full {
-                    self.record_rejected_write(now, writer);
-                } else if entry.value.len() > self.config.limits.value_bytes_max {
-                    self.health.capacity.record_missing_entry(now);
-                }
-                self.log_rejected_entry(now, from, entry, why);
-                if matches!(why, RefusedEntry::Full | RefusedEntry::Size) {
-                    self.with_updates(now, |updates, cx| updates.handle_rejected(cx.view(), entry, writer));
-                }
-            }
-        }
-        is_new
     }
 
     /// Notifies watchers of a change to a user key. `had_value` is whether they knew a previous value.
