@@ -88,8 +88,6 @@ pub struct Profile {
     pub tags: Tags,
 }
 
-// Earlier releases set capability bits 32 to 34, 36, 37, 45 to 47, 51, 52, 54 to 56, 58 and 62, so they are reserved.
-
 /// Capability bit: the member supports locks (`hearsay_locks`).
 pub const HAS_LOCKS: u64 = 1 << 35;
 /// Capability bit: the member keeps liveness connections, which reveal a killed process immediately (`D16`).
@@ -100,10 +98,9 @@ pub const IS_FORWARDED: u64 = 1 << 41;
 /// Capability bit: the member has encryption keys, uses the Noise handshake (`H1`), and accepts datagrams
 /// that are bound to its ID (`H6`).
 pub const HAS_NOISE: u64 = 1 << 42;
-/// Capability bit: the member can decode the lock message SILENT (`L13`).
+/// Capability bit: the member can decode the lock message SILENT (`L13`). The previous release also expects a leaving
+/// member's last row (`S7`) only with this bit.
 pub const READS_SILENT: u64 = 1 << 43;
-/// Capability bit: the member sends its last row when it leaves (`S7`). Both features came with one release.
-pub const SENDS_LAST_ROW: u64 = READS_SILENT;
 /// Capability bit: the member merges and forwards batches of entries (`T15`).
 pub const TAKES_BATCHES: u64 = 1 << 49;
 /// Capability bit: the member combines the small batches of other writers (`T19`).
@@ -122,7 +119,7 @@ pub const SHARES_PORT: u64 = 1 << 38;
 /// Capability bit: the member polls its peers for rumors, and responds to RUMOR_POLL (`R7`).
 pub const POLLS_RUMORS: u64 = 1 << 39;
 /// Capability bit: the member repeats deletes (`S7`) and ranks young histories (`S14`). Beside a member without
-/// it, a member of commit `db5e3373` can drop all its old entries.
+/// it, a member of an unsupported release can drop all its old entries.
 pub const MERGES_HISTORIES: u64 = 1 << 61;
 /// Mask of the capability bits in [`Profile::revision`].
 pub const CAPABILITIES: u64 = !((1 << 32) - 1);

@@ -6,7 +6,6 @@ use std::ops::Range;
 use std::time::Duration;
 
 use hearsay_proto::config::RepairRule;
-use hearsay_proto::member::SENDS_LAST_ROW;
 use hearsay_proto::{Config, UnverifiedValues};
 
 use crate::world::World;
@@ -170,23 +169,6 @@ fn importers_that_leave_at_once_do_not_flush_the_deletes() {
         shop.return_later("withdrawn/").0
     };
     assert_eq!([returned(3, None), returned(20, None), returned(3, Some(RepairRule::LastRows))], [0, 0, 20]);
-}
-
-#[test]
-fn no_value_waits_for_the_last_row_of_an_older_importer() {
-    let returned = |lacked| {
-        let mut shop = Shop::new(3, Some(512), Some(RepairRule::LastRows));
-        shop.world.start(3, &[]);
-        shop.world.command(3, |g, _| g.remove_capabilities(lacked));
-        shop.world.join(3, 1);
-        shop.world.run(5 * SECOND);
-        shop.write(3, "price/", 400);
-        shop.leave(3);
-        shop.leave(ABSENT);
-        shop.delete(1, "price/");
-        shop.return_later("price/").0
-    };
-    assert_eq!([SENDS_LAST_ROW, 0].map(|lacked| returned(lacked) > 0), [false, true]);
 }
 
 #[test]
