@@ -363,6 +363,7 @@ test('a late direct write replaces no newer version, and revives no expired or d
     await until(() => !space.state.has(`+${sid}`))
     t.is(await invoke(store, 'get', sid), null)
   }
+  await t.throwsAsync(deliver('\ud800', 10), { code: 'ERR_HEARSAY_RESPONDER' })
   space.state.set('+malformed', { at: 20, data: null })
   await deliver('malformed', 10)
   t.like(await invoke(store, 'get', 'malformed'), { at: 10 })

@@ -58,7 +58,7 @@ for (const [clock, aheadMs] of [
 ] as const) {
   for (const method of ['touch', 'set'] as const) {
     test(`a renewal by ${method} undoes no concurrent write, ${clock}`, async (t) => {
-      const { tc, servers, untilStored } = await start(t, aheadMs)
+      const { tc, clusters, servers, untilStored } = await start(t, aheadMs)
       const [writer, renewer] = servers
       tc.delay(100)
       const written = IDS.map((sid) => writer.set(sid, withCart('book'), HOUR_MS, PATIENT_MS))
@@ -67,6 +67,8 @@ for (const [clock, aheadMs] of [
       const stale = IDS.filter((sid) => cartOn(renewer, sid) === 'empty')
       await Promise.all([...stale.map((sid) => renewer[method](sid, withCart('empty'), HOUR_MS)), ...written])
       for (const server of servers) for (const sid of IDS) t.is(cartOn(server, sid), 'book')
+      // The renewer has corrected its replica before it confirmed the writes.
+      for (const sid of stale) t.is(storedOn(clusters[1], sid)?.cart, 'book')
       tc.heal()
       await tc.converged({ timeoutMs: 60_000 })
       await untilStored('book')
@@ -116,6 +118,17 @@ test("a blocked renewer's replica confirms a write only once it has that write",
   await sleep(3)
   await renewer.touch('session 0', { cookie: cookie() }, HOUR_MS)
   await written
+  for (const server of servers) t.is(cartOn(server, 'session 0'), 'book')
+})
+
+test('saving unchanged content undoes no concurrent write, although a slow clock shortens its expiry', async (t) => {
+  const { tc, servers } = await start(t)
+  const [writer, renewer] = servers
+  tc.delay(100)
+  const written = writer.set('session 0', withCart('book'), HOUR_MS, PATIENT_MS)
+  await sleep(3)
+  const unchanged = { ...renewer.get('session 0'), cookie: cookie(HOUR_MS / 4) }
+  await Promise.all([written, renewer.set('session 0', unchanged, HOUR_MS, PATIENT_MS)])
   for (const server of servers) t.is(cartOn(server, 'session 0'), 'book')
 })
 

@@ -2,7 +2,7 @@ import { writeIgnoringQuotas } from '../../../addon/natives.js'
 import { Reader } from '../../../addon/reader.js'
 import type { AnyCluster } from '../../../any-cluster.js'
 import { JsonText } from '../../../common/codec.js'
-import { callAddon } from '../../../common/errors.js'
+import { attempt, callAddon } from '../../../common/errors.js'
 import { isString } from '../../../common/shapes.js'
 import type { Inbound } from '../../../messages/inbound.js'
 import { hostOf, type State } from '../../../state/state.js'
@@ -150,19 +150,16 @@ export class SessionReplica {
 
   /** Deletes a replaced generation that would outlive its marker, because it was renewed during a long partition. */
   async watchReplacements(): Promise<void> {
-    const onMarker = (key: string, sid: string | undefined): void => {
-      if (sid === undefined) return
-      const outlivesMarker = (this.#state.ttlMs(SESSION_PREFIX + sid) ?? 0) > (this.#state.ttlMs(key) ?? 0)
-      const stored = outlivesMarker ? this.get(sid) : undefined
-      if (
-        stored !== undefined &&
-        generationOf(stored.data) === key.slice(REPLACED_PREFIX.length) &&
-        this.#state.has(key)
-      )
-        this.delete(sid)
+    const onMarker = (key: string, sid: string): void => {
+      const markerMs = this.#state.ttlMs(key)
+      if (markerMs === undefined || (this.#state.ttlMs(SESSION_PREFIX + sid) ?? 0) <= markerMs) return
+      const stored = this.get(sid)
+      if (stored && generationOf(stored.data) === key.slice(REPLACED_PREFIX.length)) this.delete(sid)
     }
-    await this.#inbound.watch(REPLACED_PREFIX, isString, onMarker).catch(() => {
-      // The cluster has stopped.
-    })
+    await this.#inbound
+      .watch(REPLACED_PREFIX, isString, (key, sid) => sid !== undefined && attempt(() => onMarker(key, sid)))
+      .catch(() => {
+        // The cluster has stopped.
+      })
   }
 }

@@ -88,7 +88,7 @@ export const renewalRank = (found: Rank, now: Now): Rank => ({
   renewed: Math.max(now.real, (found.renewed ?? 0) + 1),
 })
 
-/** The rank of unchanged content with another cookie: above concurrent renewals, and below concurrent writes. */
+/** The rank of unchanged content with another cookie or an earlier expiry: above concurrent renewals, and below concurrent writes. */
 export const cookieChangeRank = (found: Rank, now: Now): Rank => ({
   ...renewalRank(found, now),
   at: found.at + 1,
