@@ -231,6 +231,34 @@ fn the_last_row_of_a_writer_erases_nothing_on_a_member_that_missed_its_writes() 
     assert_eq!([None, Some(RepairRule::ProvenRows)].map(lost), [false, true]);
 }
 
+/// Member 2 misses an overwrite whose writer is lost. The first writer then hands over to a member that is still
+/// downloading, and omits the overwritten keys.
+#[test]
+fn the_last_row_of_a_writer_erases_nothing_on_a_member_that_is_still_downloading() {
+    let mut s = Sides::running(2, None);
+    s.write(200, 1, None);
+    s.world.run(LIFETIME * 3 / 4);
+    (0..100).for_each(|n| s.world.write(1, &format!("page{n}"), vec![1; 50_000]));
+    s.world.run(30 * SECOND);
+    s.cut();
+    s.world.run(6 * SECOND);
+    (0..200).for_each(|n| s.world.write(1, &format!("k{n}"), [2]));
+    s.world.run(SECOND / 2);
+    s.world.vanish(1);
+    s.world.network.partition(|host| u32::from(host == 2));
+    s.world.network.limit_uplink(0, 1e6);
+    s.world.start(3, &[0, 2]);
+    s.world.run(SECOND / 2);
+    s.world.write(0, "last", [1]);
+    s.world.leave(0, 2 * SECOND);
+    s.world.run_until(5 * SECOND, SECOND / 1_000, |world| world.gossip(0).unwrap().has_left()).unwrap();
+    s.world.crash(0);
+    assert!(s.lacking(3) > 0 && !s.world.gossip(3).unwrap().is_ready(), "the download has finished");
+    s.world.network.heal();
+    s.world.run(60 * SECOND);
+    assert_eq!([2, 3].map(|host| s.lacking(host)), [0, 0]);
+}
+
 #[test]
 fn the_last_row_of_a_writer_that_was_only_cut_off_spares_its_later_writes() {
     let gap = |s: &mut Sides| {
