@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod forming;
+mod knowledge;
 mod machine;
 mod search;
 mod world;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::Locks;
-use hearsay_locks::types::{LocksConfig, Presence, SavedVote, Time, VoteRow};
+use hearsay_locks::types::{LocksConfig, Presence, SavedVote, Term, Time, VoteRow};
 
 /// What a process knows about another one.
 #[derive(Clone, Copy, Hash)]
@@ -31,6 +31,8 @@ pub struct Process {
     pub(crate) is_restarting: bool,
     /// When its next timeout is due.
     pub(crate) due: Time,
+    /// The term that it knew before its latest input.
+    pub(crate) previous_term: Option<Term>,
     pub(crate) contacts: BTreeMap<MemberId, Contact>,
 }
 
@@ -48,7 +50,7 @@ pub struct Machine {
     pub side: u8,
     /// When its latest process started.
     pub(crate) started_at: Time,
-    disk: BTreeMap<MemberId, SavedVote>,
+    pub(crate) disk: BTreeMap<MemberId, SavedVote>,
 }
 
 impl Machine {
@@ -69,6 +71,7 @@ impl Machine {
             is_leaving: false,
             is_restarting: false,
             due: 0,
+            previous_term: None,
             contacts,
         });
     }

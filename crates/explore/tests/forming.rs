@@ -192,3 +192,24 @@ fn the_search_finds_an_outage_if_a_removed_member_is_awaited_after_a_restart() {
     let deployment = with_storage(three(Addresses));
     assert_needed(LockRule::MissedUpdates, "no operator", bounds(deployment, 2, &[PowerOff, Start], &[32]));
 }
+
+/// One member leaves, and either of the other two is partitioned. The third then leaves too.
+#[test]
+fn members_that_restart_beside_a_partitioned_voter_form_no_second_group() {
+    for (cut, other) in [(0, 1), (1, 0)] {
+        let in_turn =
+            [(Leave, 2, 1), (Partition, cut, 9), (Start, 2, 9), (Leave, other, 1), (Start, other, 32)];
+        let together =
+            [(Leave, 2, 1), (Partition, cut, 9), (Leave, other, 9), (Start, 2, 0), (Start, other, 32)];
+        let disks = with_storage(three(Addresses));
+        for (deployment, steps) in [(three(Addresses), in_turn), (disks, in_turn), (disks, together)] {
+            let steps = steps.map(|(fault, at, delay)| Step {
+                fault,
+                hosts: vec![at],
+                delay: Duration::from_secs(delay),
+            });
+            let outcome = one_fault(deployment).replay(&steps);
+            assert!(outcome.violations.is_empty() && outcome.documented_splits == 0, "{outcome:#?}");
+        }
+    }
+}

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term};
+use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term, VotedTerms};
 use hearsay_locks::{Body, Holders, LockMessage};
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::history::{Birth, Births};
@@ -16,8 +16,8 @@ use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
     AckFlags, AnswerStatus, Beat, Cluster, Compared, CoverageRow, CoverageRows, DiffItem, Field, ForcedTerm,
     Framing, GapReport, Header, Limits, ListRange, ListTag, LoopStatus, LostProcess, Message, Page,
-    PolledKey, ProcessRecord, QuorumReport, RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors,
-    WalkItem, append_to_batch, begin, encode_message,
+    PolledKey, ProcessRecord, QuorumReport, RelayGroup, Roots, SavedTerm, SavedVoter, SavedVoters, Span,
+    Survivors, VoterRecord, WalkItem, append_to_batch, begin, encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -161,6 +161,7 @@ made_of! {
     LostProcess { is_voter, has_exited, id, record }
     ProcessRecord { name, address }
     ForcedTerm { term, view }
+    VoterRecord { has_exited, counts_as_exited, is_removed, id, record }
 }
 
 impl Any for ListTag {
@@ -189,7 +190,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 63] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 66] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -271,6 +272,13 @@ const MESSAGES: [fn(&mut Maker) -> Message; 63] = [
         member: m.any(),
         expired: m.any(),
         writers: (0..m.below(4)).map(|_| (m.any(), m.any())).collect(),
+    },
+    |m| Message::VoterPoll { id: m.any() },
+    |m| Message::VoterRecord(m.any()),
+    |m| {
+        let terms = m.any::<Option<Term>>().map(|current| VotedTerms { current, accepted: None });
+        let [exited, left] = [(); 2].map(|()| (0..m.below(4)).map(|_| m.any()).collect());
+        Message::SavedTerm(Box::new(SavedTerm { terms, exited, left }))
     },
     |_| Message::SeedMinority,
     |_| Message::GapPoll,

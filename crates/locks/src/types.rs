@@ -197,7 +197,7 @@ pub enum LockRule {
     /// After an operator removes a voter, the remaining voters ask the live members for a later term before
     /// they continue (`L15`).
     Poll,
-    /// An unknown voter counts as exited only if it was a voter when this member joined (`L17`).
+    /// A voter that a member knows only from a peer or a disk counts as exited only on evidence (`L30`, `L31`).
     UnknownVoters,
     /// A gossiped record that claims a member's address is no evidence of that member's exit (`L14`).
     FirstHand,
@@ -211,7 +211,7 @@ pub enum LockRule {
     /// (`L17`).
     AwaitCalls,
     /// After a restart of all members, atomic updates wait for the voters of the newest saved term (`U12`).
-    /// Locks do not need this rule.
+    /// Disabling it also disables the wait of `L31`, which would hide the violation.
     SavedVoters,
     /// A member agrees to a bootstrap only if its own seeds allow one (`L17`).
     OwnCensus,
@@ -331,7 +331,7 @@ pub struct SyncEntry {
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct LastVote {
     pub id: MemberId,
-    /// Group and number of the newest term in which the instance voted. Both are 0 if it never voted.
+    /// Group and number of the newest term that the instance knew. Both are 0 if it knew none.
     pub group: u64,
     pub number: u64,
     /// Whether the instance accepted a proposal for the following term.
@@ -350,10 +350,37 @@ impl LastVote {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct VotedTerms {
-    /// The newest term in which the instance voted.
+    /// The newest term that the instance knew.
     pub current: Term,
     /// The last proposal for the next term that the instance accepted.
     pub accepted: Option<(Ballot, Term)>,
+}
+
+impl VotedTerms {
+    fn terms(&self) -> impl Iterator<Item = &Term> {
+        std::iter::once(&self.current).chain(self.accepted.as_ref().map(|(_, next)| next))
+    }
+
+    /// The voters of both terms. Can contain duplicates.
+    pub fn voters(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.terms().flat_map(|term| term.voters.iter().copied())
+    }
+
+    /// Orders saved terms by age, also across groups: the highest first token, and then that of the current term.
+    pub fn rank(&self) -> (u64, u64) {
+        (self.terms().map(|term| term.base).max().unwrap_or(0), self.current.base)
+    }
+
+    /// Whether the voters that `may_run` could be granting locks without the others (`L31`). They need a quorum
+    /// for that, unless a voter `has_left`: its announcement may have let them revive the group.
+    pub fn may_continue(
+        &self,
+        may_run: impl Fn(MemberId) -> bool,
+        has_left: impl Fn(MemberId) -> bool,
+    ) -> bool {
+        self.terms().any(|term| term.is_quorum(&BTreeSet::new(), &may_run))
+            || self.voters().any(has_left) && self.voters().any(&may_run)
+    }
 }
 
 /// The record of one process instance in a storage directory (`L22`).
@@ -361,8 +388,10 @@ pub struct VotedTerms {
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct SavedVote {
     pub vote: LastVote,
-    /// `None` if the instance never voted, or ran a release that did not save terms.
+    /// `None` if the instance knew no term, or ran a release that did not save terms.
     pub terms: Option<VotedTerms>,
+    /// Whether the instance began a graceful leave (`L31`).
+    pub has_left: bool,
 }
 
 /// A pending write to the saved votes.

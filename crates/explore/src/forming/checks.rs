@@ -10,6 +10,7 @@ use hearsay_proto::time::Mono;
 use super::cluster::{Cluster, EPOCH_MS};
 use super::deployment::SeedForm;
 use super::process::Process;
+use crate::knowledge::knew_running_voters;
 
 /// `docs/concepts/guarantees.md` assumes that "running members reach restarted seeds within about a second".
 const CONTACT_TIME: Duration = Duration::from_secs(1);
@@ -46,6 +47,10 @@ pub(super) struct Checks {
     quickly_replaced: BTreeSet<MemberId>,
     /// The hosts that are down and had no voter at an update since.
     removed: BTreeSet<usize>,
+    /// The term that each process knew before its latest input.
+    learned: BTreeMap<MemberId, Term>,
+    /// The processes that have left gracefully.
+    left: BTreeSet<MemberId>,
 }
 
 impl Checks {
@@ -76,6 +81,7 @@ impl Cluster {
     /// Notes which hosts cannot see that the process on `at` exits now.
     pub(super) fn record_exit(&mut self, at: usize, is_power_off: bool) {
         let Some(id) = self.hosts[at].process.as_ref().map(|process| process.me.id) else { return };
+        self.checks.left.extend(self.hosts[at].process.iter().filter(|p| p.is_leaving).map(|_| id));
         for (other, host) in self.hosts.iter().enumerate() {
             if is_power_off || host.side != self.hosts[at].side || host.paused_at.is_some() {
                 self.checks.missed_exits.insert((other, id));
@@ -103,8 +109,19 @@ impl Cluster {
         })
     }
 
-    /// Notes the term of the process on this host, if no process has had it before.
+    /// Notes the term of the process on this host.
     pub(super) fn record_term(&mut self, at: usize) {
+        let Some(process) = &self.hosts[at].process else { return };
+        let id = process.me.id;
+        if let Some(term) = process.term().filter(|term| self.checks.learned.get(&id) != Some(term)).cloned()
+        {
+            self.record_new_term(at);
+            self.checks.learned.insert(id, term);
+        }
+    }
+
+    /// Notes the term of the process on this host, if no process has had it before.
+    fn record_new_term(&mut self, at: usize) {
         let Some(process) = &self.hosts[at].process else { return };
         let is_new =
             |term: &&Term| self.checks.groups.get(&term.group).is_none_or(|g| g.term.number < term.number);
@@ -170,11 +187,18 @@ impl Cluster {
     }
 
     /// Whether "One group of voters" in `docs/concepts/guarantees.md` allows a second group, because most seeds restarted out
-    /// of reach of the other side.
+    /// of reach of the other side, and could not know of its voters.
     fn is_documented_split(&self, term: &Term, founders: &[usize]) -> bool {
         let hidden_hosts = self.hidden_hosts(term, founders);
         let mut rivals = self.rivals(term.group).filter(|(at, ..)| !founders.contains(at)).peekable();
-        rivals.peek().is_some() && rivals.all(|(at, ..)| hidden_hosts.contains(&at))
+        let processes = || founders.iter().filter_map(|at| self.hosts[*at].process.as_ref());
+        let were_informed = knew_running_voters(
+            processes().filter_map(|process| self.checks.learned.get(&process.me.id)),
+            processes().flat_map(|p| &p.disk).flat_map(|disk| disk.terms()).filter(|t| t.group != term.group),
+            |id| self.is_running(id) && processes().all(|founder| founder.me.id != id),
+            |id| self.checks.left.contains(&id),
+        );
+        rivals.peek().is_some() && rivals.all(|(at, ..)| hidden_hosts.contains(&at)) && !were_informed
     }
 
     /// Checks "one group": while a member is granted the lock, no voter of another group runs, no other member holds

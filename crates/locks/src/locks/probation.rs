@@ -17,9 +17,6 @@ const PROBATION_QUERY_INTERVAL: Time = 300 * MS;
 /// not do, because it also runs while either process is paused.
 const RESPONSES_NEEDED: u32 = 8;
 const RESPONSE_INTERVAL_MIN: Time = 250 * MS;
-/// Another group's term may arrive before gossip has reported that group's voters. An unknown voter is
-/// therefore assumed to be alive for this long.
-const RIVAL_VOTER_TIMEOUT: Time = 5 * SECOND;
 
 /// A voter's state while its new group is on probation: the group grants no locks until a majority of the
 /// members has joined it (`L23`). Dropped when the coordinator finishes its recovery or sends a list of lock
@@ -126,8 +123,10 @@ impl Locks {
     pub(super) fn active_rival_term(&self) -> Option<&Term> {
         let probation = self.bootstrap.probation.as_ref()?;
         let (rival, seen_at) = probation.rival.as_ref()?;
-        let is_presumed_exited =
-            |id: &MemberId| !self.peers.contains_key(id) && self.now >= *seen_at + RIVAL_VOTER_TIMEOUT;
+        let is_overdue =
+            self.config.presume_dead_after.is_some_and(|after| self.now >= seen_at.saturating_add(after))
+                || self.config.lacks(LockRule::UnknownVoters);
+        let is_presumed_exited = |id: &MemberId| is_overdue && !self.peers.contains_key(id);
         let is_gone =
             |id: &MemberId| *id != self.id && (self.counts_as_exited(*id) || is_presumed_exited(id));
         let gone = rival.voters.iter().copied().filter(is_gone).collect();

@@ -75,7 +75,9 @@ impl Locks {
         let alone_until = last_active_at + with_drift_margin(self.config.lease + self.config.hold);
         let is_late = self.bootstrap.joined.ready && self.now >= alone_until;
         let is_unknown = |id: &&MemberId| is_late && **id != self.id && !self.peers.contains_key(id);
-        let candidates = term.voters.iter().chain(heirs.iter().filter(|_| is_polled));
+        // The removal of one voter says nothing about another, but it does cover the voters that it proposed.
+        let voters = term.voters.iter().filter(|_| self.config.presume_dead_after.is_some());
+        let candidates = voters.chain(heirs.iter().filter(|_| is_polled));
         let mut unknown: Vec<MemberId> = candidates.filter(is_unknown).copied().collect();
         if term.is_quorum(&BTreeSet::new(), |id| unknown.contains(&id)) {
             unknown.clear();

@@ -66,10 +66,13 @@ impl SavedVotes {
     }
 
     /// Evicts the oldest votes of earlier processes until [`SAVED_VOTES_MAX`] remain. Never evicts the vote
-    /// of the process with ID `last`.
+    /// of the process with ID `last`, and evicts those of the newest voters last.
     pub fn evict_oldest_votes(&mut self, last: MemberId) {
+        let terms = self.instances.iter().filter_map(|instance| instance.terms.as_ref());
+        let voters = Vec::from_iter(terms.max_by_key(|t| t.rank()).into_iter().flat_map(VotedTerms::voters));
         self.instances.sort_by_key(|instance| {
-            (instance.vote.id == last, token_bound(instance), instance.vote.group, instance.vote.number)
+            let LastVote { id, group, number, .. } = instance.vote;
+            (id == last, voters.contains(&id), token_bound(instance), group, number)
         });
         for oldest in self.instances.drain(..self.instances.len().saturating_sub(SAVED_VOTES_MAX)) {
             self.unsaved.push(VoteRow::Remove(oldest.vote.id));
@@ -100,7 +103,7 @@ impl Locks {
         // Save an empty vote. This member may be elected a voter without learning of it, and the others then
         // need proof that it accepted nothing.
         let vote = LastVote { id: self.id, group: 0, number: 0, accepted: false };
-        self.saved_votes.record(SavedVote { vote, terms: None });
+        self.saved_votes.record(SavedVote { vote, terms: None, has_left: false });
     }
 
     /// Restores a vote from the storage directory. The process that cast the vote must have exited, because
@@ -129,7 +132,7 @@ impl Locks {
         })
     }
 
-    /// Whether an earlier process has voted with this storage directory.
+    /// Whether an earlier process has saved a term in this storage directory.
     pub fn has_saved_terms(&self) -> bool {
         self.saved_votes.token_bound() > 0
     }
@@ -156,9 +159,11 @@ impl Locks {
         }
     }
 
-    /// Saves the term in which this member votes, and the proposal that it has accepted.
+    /// Saves the current term, and the proposal that this member has accepted. A member that has returned to a
+    /// group has forgotten what it accepted there, so it saves only later terms.
     pub(super) fn save_vote(&mut self) {
         if self.saved_votes.has_storage
+            && self.term.as_ref().is_some_and(|term| !self.has_left_group_in(term))
             && let Some(vote) = self.current_vote()
         {
             self.saved_votes.record(vote);
@@ -177,7 +182,8 @@ impl Locks {
         let (term, accepted) = (self.term.as_ref()?, self.vote.accepted.clone());
         let vote =
             LastVote { id: self.id, group: term.group, number: term.number, accepted: accepted.is_some() };
-        Some(SavedVote { vote, terms: Some(VotedTerms { current: term.clone(), accepted }) })
+        let terms = Some(VotedTerms { current: term.clone(), accepted });
+        Some(SavedVote { vote, terms, has_left: self.leave_by.is_some() || self.has_left })
     }
 
     /// Acknowledges a Paxos proposal (with ACCEPTED). With storage, the ack waits until the proposal is on

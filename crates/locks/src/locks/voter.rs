@@ -115,8 +115,15 @@ impl Locks {
     /// Whether this member votes in `term`. It never votes again in a term that it has left, because it has
     /// forgotten its promises (`L19`).
     pub(super) fn is_voter_in(&self, term: &Term) -> bool {
-        let left = |(group, number): &(u64, u64)| *group == term.group && *number >= term.number;
-        term.voters.contains(&self.id) && !self.bootstrap.left_groups.iter().any(left)
+        term.voters.contains(&self.id) && !self.has_left_group_in(term)
+    }
+
+    /// Whether this member has switched to another group in this term or a later one (`L19`).
+    pub(super) fn has_left_group_in(&self, term: &Term) -> bool {
+        self.bootstrap
+            .left_groups
+            .iter()
+            .any(|(group, number)| *group == term.group && *number >= term.number)
     }
 
     /// Whether this voter has just agreed to give up its vote to a better-placed member (`L12`), or because it
@@ -214,6 +221,7 @@ impl Locks {
         }
         self.bootstrap.group_active_at = self.now;
         self.vote.lease_until = self.now + with_drift_margin(self.config.lease);
+        self.prolong_removal_wait();
         self.vote.is_bound = true;
         self.vote.campaign_at = None;
         self.vote.early_pre_vote = None;

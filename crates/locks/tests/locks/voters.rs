@@ -79,6 +79,10 @@ fn unknown_voter_does_not_count_as_exited_until_an_operator_intervenes() {
     assert_eq!(member.term().map(|term| term.number), Some(2));
     // An operator removes the coordinator, and no other member is dead.
     member.remove_by_operator(now, coordinator);
+    let now = wait(&mut member);
+    assert_eq!(member.term().map(|term| term.number), Some(2), "the other voter may still be running");
+    member.handle_peer(now, unseen, Presence::Exited);
+    member.remove_by_operator(now, unseen);
     wait(&mut member);
     assert_eq!(member.term().map(|term| term.voters.clone()), Some(vec![MemberId(3)]));
 }

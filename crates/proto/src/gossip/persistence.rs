@@ -93,7 +93,7 @@ impl Gossip {
                     let name = self.roster.hasher().key_hash(row.name.as_bytes());
                     let address = persistence::restored_address(row.address, self.roster.me().address());
                     self.join.remember(address, row.id, name, &mut self.rng);
-                    self.forming.restore_peer(row.id, row.liveness, address);
+                    self.forming.restore_peer(row, address);
                 }
             }
             Write::Clusters(ids) => {

@@ -203,10 +203,11 @@ impl Gossip {
         let Some(state) = self.locks_state() else { return Vec::new() };
         let describe = |voter: &hearsay_locks::VoterState| {
             let profile = self.roster.profile(voter.id);
+            let record = self.forming.record_of(voter.id);
             Voter {
                 id: voter.id,
-                name: self.name_of(voter.id),
-                address: profile.map(|p| p.address),
+                name: self.name_of(voter.id).or(record.as_ref().map(|record| record.name.clone())),
+                address: profile.map(|p| p.address).or(record.map(|record| record.address)),
                 zone: profile.and_then(|p| zone_of(p)).map(str::to_owned),
                 host: profile.map(|p| Host::of(p).label()),
                 is_coordinator: voter.id == state.coordinator,

@@ -99,7 +99,7 @@ pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
     rows.into_iter().flat_map(translate).collect()
 }
 
-fn export_vote(directory: u64, SavedVote { vote, terms }: &SavedVote) -> Vec<Write> {
+fn export_vote(directory: u64, SavedVote { vote, terms, .. }: &SavedVote) -> Vec<Write> {
     let name = format!("{}{directory:016x}", id_name(VOTE, vote.id));
     let liveness = if vote.accepted { Liveness::Suspect } else { Liveness::Left };
     let mut rows = vec![member_row(name.clone(), vote.id, [vote.number, vote.group], liveness)];

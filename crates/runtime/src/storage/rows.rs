@@ -117,25 +117,30 @@ impl<'a> Row<'a> {
 }
 
 /// Builds the row of a vote. It includes the election terms at the start of `bytes`, if they are valid and
-/// belong to the vote.
+/// belong to the vote. A byte of 1 after them marks a graceful leave; earlier releases ignore it.
 pub(super) fn vote_with_terms(directory: u64, vote: LastVote, bytes: &[u8]) -> Write {
-    let terms = VotedTerms::read(&mut Reader::new(bytes)).ok().filter(|terms| {
+    let mut r = Reader::new(bytes);
+    let terms = VotedTerms::read(&mut r).ok().filter(|terms| {
         let found = (terms.current.group, terms.current.number, terms.accepted.is_some());
         found == (vote.group, vote.number, vote.accepted)
             && terms.check(&Limits { value_bytes_max: 0 }).is_ok()
     });
-    Write::Vote { directory, saved: Box::new(SavedVote { vote, terms }) }
+    let has_left = terms.is_some() && r.rest().first() == Some(&1);
+    Write::Vote { directory, saved: Box::new(SavedVote { vote, terms, has_left }) }
 }
 
 fn vote_key(directory: u64, id: MemberId) -> Vec<u8> {
     [directory.to_le_bytes(), id.0.to_le_bytes()].concat()
 }
 
-fn put_vote(SavedVote { vote, terms }: &SavedVote, out: &mut Vec<u8>) {
+fn put_vote(SavedVote { vote, terms, has_left }: &SavedVote, out: &mut Vec<u8>) {
     out.u64(vote.group);
     out.u64(vote.number);
     out.flags([vote.accepted]);
     terms.iter().for_each(|terms| terms.put(out));
+    if *has_left {
+        out.u8(1);
+    }
 }
 
 /// Decodes a value that must consume all of `bytes`.
@@ -391,5 +396,24 @@ mod tests {
             let is_removal = write.is_removal();
             assert_eq!(Row::take(&mut &*body).unwrap().parse(), Some(write).filter(|_| !is_removal));
         }
+    }
+
+    #[test]
+    fn a_graceful_leave_adds_one_byte_to_a_vote() {
+        use hearsay_locks::types::Term;
+        let id = MemberId(2);
+        let [running, left] = [false, true].map(|has_left| {
+            let current =
+                Term { group: 3, number: 4, coordinator: id, voters: vec![id], base: 5, merged_into: None };
+            let vote = LastVote { id, group: 3, number: 4, accepted: false };
+            let saved = SavedVote { vote, terms: Some(VotedTerms { current, accepted: None }), has_left };
+            let (mut value, mut body) = (Vec::new(), Vec::new());
+            put_vote(&saved, &mut value);
+            let write = Write::Vote { directory: 1, saved: Box::new(saved) };
+            put(&write, &mut body);
+            assert_eq!(Row::take(&mut &*body).unwrap().parse(), Some(write));
+            value
+        });
+        assert_eq!(left, [running, vec![1]].concat());
     }
 }

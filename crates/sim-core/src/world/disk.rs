@@ -57,6 +57,11 @@ impl Disk {
         self.entries.values()
     }
 
+    /// All stored rows except the entries, the history and the member's own row.
+    pub fn other_rows(&self) -> impl Iterator<Item = &Write> {
+        self.others.values()
+    }
+
     /// Generation of the last process that saved anything.
     pub fn generation(&self) -> Option<Generation> {
         self.own.as_ref().map(|own| own.generation)

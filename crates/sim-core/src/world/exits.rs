@@ -36,6 +36,11 @@ impl World {
         self.exits.given_up.extend(self.gossip(host).map(Gossip::id));
     }
 
+    /// Whether the member of `host` may count the running process `id` as exited, at least for a new group.
+    pub fn excuses_exit(&self, host: usize, id: MemberId) -> bool {
+        self.wrong_exit(host, id).is_none()
+    }
+
     /// Whether the member of `host` has a record of any process of `other`.
     pub fn knows_host(&self, host: usize, other: usize) -> bool {
         !self.instances_of(host, other).is_empty()

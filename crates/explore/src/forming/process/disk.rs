@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hearsay_locks::types::VoteRow;
+use hearsay_locks::types::{Term, VoteRow};
 use hearsay_proto::member::{Incarnation, Member, Profile};
 use hearsay_proto::saved_rows::{Own, RowKey, SavedPeer, Write};
 use hearsay_proto::time::Stamp;
@@ -14,6 +14,15 @@ pub struct Disk {
     rows: BTreeMap<RowKey, Write>,
     /// The writer's change counter of the member table, when the peers were last saved.
     peers_saved_at: Option<u64>,
+}
+
+impl Disk {
+    pub fn terms(&self) -> impl Iterator<Item = &Term> {
+        self.rows.values().filter_map(|row| match row {
+            Write::Vote { saved, .. } => Some(&saved.terms.as_ref()?.current),
+            _ => None,
+        })
+    }
 }
 
 fn peer_row(Member { profile, incarnation, liveness }: Member) -> Write {
@@ -32,7 +41,7 @@ impl Process {
                 Write::Member(peer) => {
                     let name = self.roster.hasher().key_hash(peer.name.as_bytes());
                     self.seeds.remember(peer.address, peer.id, name, &mut self.rng);
-                    self.forming.restore_peer(peer.id, peer.liveness, peer.address);
+                    self.forming.restore_peer(peer, peer.address);
                 }
                 _ => {}
             }

@@ -132,6 +132,7 @@ impl Gossip {
             Action::Compare(id) => self.detector.confirm(now, id),
             Action::Found => self.join.become_ready(),
             Action::DoubtExit(id) => self.detector.doubt_exit(id),
+            Action::Merge(claim) => self.merge_status(now, &claim),
             Action::GiveUp(claims) => {
                 claims.iter().for_each(|claim| self.merge_status(now, claim));
                 self.join.give_up_seeds(&self.roster);

@@ -16,7 +16,7 @@ use crate::time::Mono;
 /// How long claims wait for DNS to list a seed. Resolvers such as CoreDNS repeat "no such name" for 30 s.
 const NEGATIVE_CACHE_WAIT: Duration = Duration::from_secs(45);
 
-fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
+pub(super) fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
     is_port_refusal_trusted(seed, &view.roster.me().profile, view.observed.has_interface(seed.ip()))
         || view.config.locks.lacks(LockRule::LocalRefusal)
 }
@@ -159,7 +159,7 @@ impl Forming {
     }
 
     /// Whether missing seeds do not count, because `locks.presumeDeadAfterMs` has passed since the join (`L14`).
-    fn presumes_seeds_dead(&self, cx: &Context<'_>) -> bool {
+    pub(super) fn presumes_seeds_dead(&self, cx: &Context<'_>) -> bool {
         self.memory.was_last_voter && cx.view.config.locks.lacks(LockRule::NoRoom)
             || self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
     }
@@ -222,6 +222,7 @@ impl Forming {
             objects: !may_bootstrap && !view.config.locks.lacks(LockRule::OwnCensus),
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
+            awaits_saved_voters: self.check_saved_voters(cx),
             sees_all: self.ports.sees_all(),
             are_all_back: self.are_all_back(&view, cx.locks),
             missing_voters_heard_at: self.missing_voters_heard_at(&view, cx.locks),
@@ -265,6 +266,9 @@ impl Forming {
     /// Handles a port check that found both the UDP and the TCP port closed.
     pub fn handle_ports_closed(&mut self, cx: &mut Context<'_>, check: SeedCheck) {
         self.with_exits(cx, |exits, cx| exits.handle_ports_closed(cx, check.at));
+        if !check.is_tcp_enough && trusts_refusal(&cx.view, check.at) {
+            self.saved_term.handle_ports_closed(check.at);
+        }
         if !check.is_tcp_enough && self.ports.handle_refused(check) {
             self.run_lock_timers(cx);
         }

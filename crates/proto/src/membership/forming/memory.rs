@@ -8,6 +8,7 @@ use hearsay_locks::Locks;
 use super::objections::count_members;
 use super::{Forming, View};
 use crate::shared::member::{Liveness, MemberId};
+use crate::shared::saved_rows::SavedPeer;
 
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone))]
@@ -41,10 +42,11 @@ impl Memory {
 }
 
 impl Forming {
-    /// Restores a saved peer.
-    pub fn restore_peer(&mut self, id: MemberId, liveness: Liveness, address: SocketAddr) {
-        if liveness == Liveness::Left {
-            self.memory.left.insert(id);
+    /// Restores a saved peer, whose address is now `address`.
+    pub fn restore_peer(&mut self, peer: &SavedPeer, address: SocketAddr) {
+        self.saved_term.restore_peer(peer, address);
+        if peer.liveness == Liveness::Left {
+            self.memory.left.insert(peer.id);
         } else {
             self.memory.hosts.insert(address.ip());
         }

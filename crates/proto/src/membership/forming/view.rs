@@ -155,6 +155,8 @@ pub enum Action {
     Found,
     /// Drop the failure detector's evidence that this process has exited, because it has answered a ping.
     DoubtExit(MemberId),
+    /// Merge and gossip this claim.
+    Merge(Claim),
     /// An operator has recovered the quorum. Merge these claims, and then call
     /// [`Forming::give_up_missing`](super::Forming::give_up_missing).
     GiveUp(Vec<Claim>),

@@ -13,7 +13,7 @@ use super::coverage::{COVERED_ROWS_MAX, CoverageRows};
 use super::event_loop::LoopStatus;
 use super::forms::{Padded, Zeros, name_is_valid};
 use super::gap::GapReport;
-use super::recovery::{ForcedTerm, QuorumReport};
+use super::recovery::{ForcedTerm, QuorumReport, SavedTerm, VoterRecord};
 use crate::shared::entry::{Entry, Version};
 use crate::shared::history::Births;
 use crate::shared::member::{Claim, Member, MemberId};
@@ -691,6 +691,12 @@ messages! {
         },
         /// Neither the sender nor its predecessors have seen a majority of the seeds. It affects only logs and health.
         99 "seed_minority" SeedMinority,
+        /// Requests a VOTER_RECORD for a voter that is not in the sender's member table (`L30`).
+        100 "voter_poll" VoterPoll { id: MemberId },
+        /// Answers VOTER_POLL, introduces a voter to a joining member, or reports its removal by an operator.
+        101 "voter_record" VoterRecord(voter: VoterRecord),
+        /// Precedes the answer to a member that searches for a group of voters after a restart (`L31`).
+        102 "saved_term" SavedTerm(report: Box<SavedTerm>),
     }
 }
 

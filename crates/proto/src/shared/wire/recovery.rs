@@ -1,17 +1,21 @@
-//! The contents of the messages of a quorum recovery (`L24`).
+//! The contents of the messages about missing voters (`L24`, `L30`, `L31`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hearsay_base::codec::*;
 use hearsay_base::layout;
-use hearsay_locks::types::Term;
+use hearsay_locks::types::{Term, VOTERS_MAX, VotedTerms};
 
 use super::forms::name_is_valid;
 use crate::shared::member::MemberId;
 
 /// Maximum number of lost processes in one QUORUM_REPORT.
 pub const LOST_PROCESSES_MAX: usize = 32;
+/// Maximum number of exited processes in one SAVED_TERM.
+pub const SAVED_EXITS_MAX: usize = 24;
+/// The voters of a term and of the next one.
+pub const SAVED_VOTERS_MAX: usize = 2 * VOTERS_MAX;
 
 /// What one member knows about the quorum.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -53,6 +57,30 @@ pub struct ProcessRecord {
     pub address: SocketAddr,
 }
 
+/// What the sender knows about one voter.
+#[derive(Clone, PartialEq, Debug)]
+pub struct VoterRecord {
+    /// There is evidence of its exit (`L14`).
+    pub has_exited: bool,
+    /// There is at least enough evidence for a revival or a new group.
+    pub counts_as_exited: bool,
+    /// An operator has just removed it with `forceLeave`.
+    pub is_removed: bool,
+    pub id: MemberId,
+    pub record: Option<ProcessRecord>,
+}
+
+/// What the storage directories say about the last group of voters.
+#[derive(Clone, PartialEq, Debug)]
+pub struct SavedTerm {
+    /// The newest saved terms that the sender knows of.
+    pub terms: Option<VotedTerms>,
+    /// Their voters that count as exited, and other processes that have used the sender's directory.
+    pub exited: Vec<MemberId>,
+    /// Their voters that have left gracefully.
+    pub left: Vec<MemberId>,
+}
+
 /// A term that an operator has forced.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ForcedTerm {
@@ -71,5 +99,15 @@ layout! {
     };
     struct LostProcess { (is_voter, has_exited), id: MemberId, record: Option<ProcessRecord> as Maybe };
     struct ProcessRecord { name: Arc<str> as U8, address: SocketAddr } if name_is_valid(name) => Name;
+    struct VoterRecord {
+        (has_exited, counts_as_exited, is_removed),
+        id: MemberId,
+        record: Option<ProcessRecord> as Maybe,
+    };
+    struct SavedTerm {
+        terms: Option<VotedTerms> as Maybe,
+        exited: Vec<MemberId> as U8<SAVED_EXITS_MAX>,
+        left: Vec<MemberId> as U8<SAVED_VOTERS_MAX>,
+    };
     struct ForcedTerm { term: Term, view: u64 };
 }

@@ -243,19 +243,6 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_only_took_locks_does_not_wait() {
-        let mut users = Users::new(1, 3, 0, Config::lan());
-        users.world.add_disks(Duration::from_millis(5));
-        let mut deployment = Deployment { users, seeds: vec![0, 1, 2] };
-        (0..3).for_each(|host| deployment.start(host));
-        deployment.users.world.command(0, |gossip, now| gossip.lock(now, 1, SECOND * 10));
-        deployment.users.run_for(SECOND * 10);
-        (0..3).for_each(|host| deployment.stop(host, true));
-        (0..2).for_each(|host| deployment.start(host));
-        assert!(deployment.update(0, SECOND * 25));
-    }
-
-    #[test]
     fn no_order_of_restarts_undoes_an_update() {
         let history = |seed, without| run(seed, without, false);
         let failures = |without| crate::histories::play_without(0..15, 1, without, history).failures;

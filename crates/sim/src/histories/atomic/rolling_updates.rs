@@ -11,12 +11,12 @@ use super::restarts::Deployment;
 use super::users::{KEYS, Kind, Users};
 use crate::histories::Figures;
 
-const TICKS_PER_SECOND: u32 = 4;
+pub(super) const TICKS_PER_SECOND: u32 = 4;
 const SILENCE: Duration = Duration::from_secs(10);
 /// The defaults of `shutdown`: its `delayMs`, its `timeoutMs`, and the timeout of each phase of the leave.
-const SHUTDOWN_DELAY_SECONDS: u32 = 5;
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-const PHASE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const SHUTDOWN_DELAY_SECONDS: u32 = 5;
+pub(super) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const PHASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A rollout or an update that waits this long needs an operator.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Least seconds from one leave to the next: with `delayMs: 0`, with the default delay, and with a further pause.

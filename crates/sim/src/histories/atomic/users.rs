@@ -276,7 +276,7 @@ impl Users {
                 | Event::LockLost { request }
                 | Event::LockRefused { request, .. } => (request, 0),
                 Event::LockTerm(ref term) => {
-                    self.groups.record_term(self.world.now, term);
+                    self.groups.record_term(&self.world, self.world.now, host, term);
                     continue;
                 }
                 Event::LeaveEnded => {

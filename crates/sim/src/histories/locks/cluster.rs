@@ -396,6 +396,7 @@ impl Cluster {
     /// Passes the events about locks to the checker, and plans when users give back the locks that they got.
     fn look(&mut self) {
         while !self.world.lock_events.is_empty() {
+            self.groups.record_faults(&self.world);
             for (at, host, event) in std::mem::take(&mut self.world.lock_events) {
                 self.hear(at, host, &event);
             }
@@ -442,7 +443,7 @@ impl Cluster {
                 self.check.borrow_mut().ended(host, *request);
             }
             Event::LockTerm(term) => {
-                self.groups.record_term(at, term);
+                self.groups.record_term(&self.world, at, host, term);
                 let others = working_groups(&self.world).any(|group| group != term.group);
                 let anew = term.number == 1
                     && self.groups.is_excused(&self.world, term.group)

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearsay_locks::types::{LockRule, Term};
+use hearsay_locks::types::{LockRule, Presence, Term};
 use hearsay_proto::Config;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::rng::Rng;
@@ -482,7 +482,8 @@ pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
         let rival = gossip.locks_state().filter(|s| gossip.locks_term().is_some_and(|t| t.group != s.group));
         rival.is_some_and(|rival| {
             let voters: Vec<MemberId> = rival.voters.iter().map(|voter| voter.id).collect();
-            !decide(&voters, rival.coordinator) && voters.iter().any(|id| rival.dead.contains(id))
+            !decide(&voters, rival.coordinator)
+                && rival.voters.iter().any(|voter| voter.presence == Presence::Dead)
         })
     });
     // Before a group's first lock, most members must live, and none may wait for a dead member's state (`J1`).

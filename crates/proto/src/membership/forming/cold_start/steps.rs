@@ -61,7 +61,12 @@ impl Forming {
 
     /// Sends this member's saved voter list to a peer, unless neither member has storage. `is_request` asks the peer
     /// to respond with its own list.
-    fn report_saved_voters(&self, cx: &mut Context<'_>, to: MemberId, is_request: bool) {
+    pub(in crate::membership::forming) fn report_saved_voters(
+        &self,
+        cx: &mut Context<'_>,
+        to: MemberId,
+        is_request: bool,
+    ) {
         let roster = cx.view.roster;
         if has_storage(to, roster) || has_storage(roster.my_id(), roster) {
             let (report, survivors) = self.cold_start.report(is_request, roster);
@@ -80,9 +85,10 @@ impl Forming {
             .for_each(|to| self.report_saved_voters(cx, to, false));
     }
 
-    /// Sends the saved voter list to a joining member if this member has all confirmed updates. A member that
-    /// restarts into a running cluster thus learns that it need not wait for missing voters.
+    /// Introduces the voters to a joining member, and sends it the saved voter list if this member has all confirmed
+    /// updates. A member that restarts into a running cluster thus learns that it need not wait for missing voters.
     pub fn handle_admitted(&mut self, cx: &mut Context<'_>, id: MemberId) {
+        self.introduce_voters(cx, id);
         if self.is_current() {
             self.report_saved_voters(cx, id, false);
         }
@@ -115,6 +121,8 @@ impl Forming {
     }
 
     pub fn handle_saved_voters(&mut self, cx: &mut Context<'_>, from: MemberId, report: &SavedVoters) {
+        self.saved_term.record_exits(&report.former_ids);
+        self.saved_term.record_exits(&report.given_up);
         self.await_lost_sources(cx.now.mono, cx.view.roster);
         if !self.missed.may_need_directories() {
             self.cold_start.handle_report(cx.now, from, report, cx.view.roster);

@@ -49,9 +49,11 @@ impl Forming {
         self.with_exits(cx, |exits, cx| exits.handle_sender(cx, from, sender));
     }
 
-    /// Drops a member that the member table has forgotten.
+    /// Drops a member that the member table has forgotten. A voter keeps its name and address (`L30`).
     pub fn forget(&mut self, locks: &mut Locks, id: MemberId) {
-        self.exits.forget(id);
+        if !self.absent.keep(locks, id) {
+            self.exits.forget(id);
+        }
         self.objections.forget(id);
         locks.forget(id);
     }

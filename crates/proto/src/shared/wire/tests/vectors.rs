@@ -250,6 +250,19 @@ fn messages() -> Vec<Message> {
                 ..QuorumReport::default()
             }),
         },
+        Message::VoterPoll { id },
+        Message::VoterRecord(VoterRecord {
+            has_exited: false,
+            counts_as_exited: true,
+            is_removed: false,
+            id,
+            record: Some(ProcessRecord { name: "api-1".into(), address: ([10, 0, 0, 1], 7946).into() }),
+        }),
+        Message::SavedTerm(Box::new(SavedTerm {
+            terms: Some(hearsay_locks::types::VotedTerms { current: term_of(id), accepted: None }),
+            exited: vec![id],
+            left: vec![id],
+        })),
         Message::GapPoll,
         Message::GapReport(Box::new(GapReport {
             is_stale: true,

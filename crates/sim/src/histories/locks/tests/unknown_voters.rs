@@ -38,7 +38,7 @@ fn a_voter_without_storage_reports_the_exit_of_its_previous_id() {
 }
 
 #[test]
-fn a_new_group_waits_for_news_of_the_voters_of_a_rival() {
+fn a_new_group_waits_for_evidence_that_the_voters_of_a_rival_have_exited() {
     let granted_after = |has_rival| {
         let mut member = member();
         member.lock(START, 5, 60_000 * MS).unwrap();
@@ -47,11 +47,25 @@ fn a_new_group_waits_for_news_of_the_voters_of_a_rival() {
         let own = member.term().unwrap().clone();
         let rival = Term { group: u64::MAX, ..term(vec![MemberId(9)]) };
         receive(&mut member, START, &own, Body::Term(if has_rival { rival } else { own.clone() }));
-        (0..100).find_map(|tick| {
+        (0..400).find_map(|tick| {
+            if tick == 300 {
+                member.handle_peer(START + tick * 100 * MS, MemberId(9), Presence::Exited);
+            }
             member.handle_timeout(START + tick * 100 * MS);
             let mut events = std::iter::from_fn(|| member.poll_event());
             events.any(|event| matches!(event, LockEvent::Granted { .. })).then_some(tick / 10)
         })
     };
-    assert_eq!([false, true].map(granted_after), [Some(0), Some(5)], "simulated seconds");
+    assert_eq!([false, true].map(granted_after), [Some(0), Some(30)], "simulated seconds");
+}
+
+#[test]
+fn a_member_whose_group_has_exited_follows_a_group_whose_voters_it_has_never_met() {
+    let (mut member, own) = (member(), term(vec![MemberId(8)]));
+    receive(&mut member, START, &own, Body::Term(own.clone()));
+    member.handle_peer(START, MemberId(8), Presence::Exited);
+    let (later, rival) = (START + 10_000 * MS, Term { group: 9, ..term(vec![MemberId(9)]) });
+    assert!(member.lacks_group_at(later));
+    receive(&mut member, later, &rival, Body::Term(rival.clone()));
+    assert!(!member.lacks_group_at(later + 60_000 * MS));
 }

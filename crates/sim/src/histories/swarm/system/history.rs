@@ -234,6 +234,9 @@ impl<'a> History<'a> {
             self.users.run_observed(until, None, |world| self.workloads.observe(world, has_rival));
             let Some(why) = self.users.failure.take() else { break };
             let is_about_groups = why.contains("grants locks beside group");
+            if why.contains("whose voters its founders knew") {
+                return Err(format!("one group of voters: {why}"));
+            }
             if !has_rival && (is_about_groups || !self.assumptions.has(Excuse::LostState)) {
                 return Err(format!(
                     "{}: {why}",

@@ -1,0 +1,183 @@
+//! Keeps members that restart from disk from bootstrapping a group beside the voters that they have saved (`L31`).
+//!
+//! Each member answers a search for a group with the newest term that it has saved, and with the exits that its
+//! directory proves. The initiator needs an answer from every live member anyway, so it decides for all.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use hearsay_locks::Locks;
+use hearsay_locks::types::{LockRule, VotedTerms};
+
+use super::first_lock::trusts_refusal;
+use super::{Action, Context, Forming, View};
+use crate::shared::member::{Liveness, MemberId};
+use crate::shared::output::SeedCheck;
+use crate::shared::saved_rows::{SavedPeer, Write};
+use crate::shared::wire::{Message, ProcessRecord, SAVED_EXITS_MAX, SavedTerm, VoterRecord};
+use crate::time::Mono;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of random peers that each check asks for the processes that have used their directories.
+const CHECK_FANOUT: usize = 4;
+
+/// What the storage directories of the live members say about the last group of voters.
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone))]
+pub(super) struct SavedTermWait {
+    /// The newest terms in this directory or in a peer's report.
+    newest: Option<VotedTerms>,
+    /// The processes that have used this directory, each with the first token of its last term.
+    predecessors: BTreeMap<MemberId, u64>,
+    /// The saved peers, and the voters of `newest` that peers have named.
+    records: BTreeMap<MemberId, ProcessRecord>,
+    /// The processes that this directory saw leave, and the voters of `newest` that peers saw leave.
+    left: BTreeSet<MemberId>,
+    /// The other voters of `newest` that count as exited.
+    exited: BTreeSet<MemberId>,
+    check_at: Mono,
+}
+
+impl SavedTermWait {
+    /// Restores a stored row. Unlike a revival (`L22`), this also trusts the votes of other directories, because
+    /// workers merge the directories that share their path.
+    pub fn restore(&mut self, row: &Write) {
+        match row {
+            Write::Own(own) => _ = self.predecessors.entry(own.id).or_default(),
+            Write::Vote { saved, .. } => {
+                self.predecessors.insert(saved.vote.id, saved.terms.as_ref().map_or(0, |t| t.current.base));
+                self.left.extend(saved.has_left.then_some(saved.vote.id));
+                saved.terms.iter().for_each(|terms| self.adopt(terms));
+            }
+            _ => {}
+        }
+    }
+
+    pub fn restore_peer(&mut self, peer: &SavedPeer, address: SocketAddr) {
+        self.records.insert(peer.id, ProcessRecord { name: peer.name.clone(), address });
+        self.left.extend((peer.liveness == Liveness::Left).then_some(peer.id));
+    }
+
+    pub fn record_of(&self, id: MemberId) -> Option<ProcessRecord> {
+        self.records.get(&id).cloned()
+    }
+
+    fn adopt(&mut self, terms: &VotedTerms) {
+        if self.newest.as_ref().is_none_or(|newest| newest.rank() < terms.rank()) {
+            self.newest = Some(terms.clone());
+        }
+    }
+
+    fn voters(&self) -> BTreeSet<MemberId> {
+        self.newest.iter().flat_map(VotedTerms::voters).collect()
+    }
+
+    /// Records that these processes have exited, or that an operator has given them up.
+    pub fn record_exits(&mut self, ids: &[MemberId]) {
+        let voters = self.voters();
+        self.exited.extend(ids);
+        self.exited.retain(|id| voters.contains(id));
+    }
+
+    pub fn handle_record(&mut self, voter: &VoterRecord) {
+        if !self.voters().contains(&voter.id) {
+            return;
+        }
+        if let Some(record) = &voter.record {
+            self.records.entry(voter.id).or_insert_with(|| record.clone());
+        }
+        self.exited.extend(voter.counts_as_exited.then_some(voter.id));
+    }
+
+    /// Handles a check that found both ports closed at an address on this machine.
+    pub fn handle_ports_closed(&mut self, address: SocketAddr) {
+        let is_there = |id: &MemberId| self.records.get(id).is_some_and(|record| record.address == address);
+        self.record_exits(&Vec::from_iter(self.voters().into_iter().filter(is_there)));
+    }
+
+    fn has_exited(&self, view: &View<'_>, locks: &Locks, id: MemberId) -> bool {
+        self.predecessors.contains_key(&id)
+            || self.left.contains(&id)
+            || self.exited.contains(&id)
+            || locks.counts_as_exited(id)
+            || self.records.get(&id).is_some_and(|record| record.address == view.roster.me().address())
+    }
+
+    fn report(&self, view: &View<'_>, locks: &Locks) -> SavedTerm {
+        let voters = self.voters();
+        // A process may have become a voter of a later term without learning of it.
+        let mut others = Vec::from_iter(self.predecessors.iter().filter(|(id, _)| !voters.contains(id)));
+        others.sort_by_key(|(_, base)| std::cmp::Reverse(**base));
+        let exited = voters.iter().copied().filter(|id| self.has_exited(view, locks, *id));
+        SavedTerm {
+            terms: self.newest.clone(),
+            exited: exited.chain(others.into_iter().map(|(id, _)| *id)).take(SAVED_EXITS_MAX).collect(),
+            left: voters.intersection(&self.left).copied().collect(),
+        }
+    }
+}
+
+impl Forming {
+    /// The saved voters that keep this member from bootstrapping a group, because they may still be granting locks.
+    pub fn awaited_saved_voters(&self, view: &View<'_>, locks: &Locks) -> Vec<MemberId> {
+        let saved = &self.saved_term;
+        let is_newer = |terms: &&VotedTerms| locks.term().is_none_or(|term| term.base < terms.rank().0);
+        let Some(terms) = saved.newest.as_ref().filter(is_newer) else { return Vec::new() };
+        // A bootstrap needs an answer from each live member, so that member really has the address.
+        let is_replaced =
+            |id| saved.records.get(&id).is_some_and(|r| self.exits.has_live_member_at(r.address));
+        let may_run = |id: &MemberId| {
+            !view.roster.is_live(*id) && !saved.has_exited(view, locks, *id) && !is_replaced(*id)
+        };
+        let missing = Vec::from_iter(saved.voters().into_iter().filter(may_run));
+        let waits = terms.may_continue(|id| missing.contains(&id), |id| saved.left.contains(&id))
+            && !view.config.locks.lacks(LockRule::UnknownVoters)
+            && !view.config.locks.lacks(LockRule::SavedVoters);
+        if waits { missing } else { Vec::new() }
+    }
+
+    /// Whether a bootstrap must wait for saved voters. If so, looks for evidence of their exits.
+    pub(super) fn check_saved_voters(&mut self, cx: &mut Context<'_>) -> bool {
+        if !cx.locks.lacks_group_at(cx.at()) {
+            return false;
+        }
+        let awaited = self.awaited_saved_voters(&cx.view, cx.locks);
+        if awaited.is_empty() || self.presumes_seeds_dead(cx) {
+            return false;
+        }
+        if cx.now.mono >= self.saved_term.check_at {
+            self.saved_term.check_at = cx.now.mono + CHECK_INTERVAL;
+            let addresses = awaited.iter().filter_map(|id| Some(self.saved_term.record_of(*id)?.address));
+            for at in addresses.filter(|at| trusts_refusal(&cx.view, *at)) {
+                let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
+                cx.actions.push(Action::CheckPorts(check));
+            }
+            // Members of 37a6c6ef report their directories only in SAVED_VOTERS.
+            for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
+                self.report_saved_voters(cx, to, true);
+            }
+        }
+        true
+    }
+
+    /// Tells a member that searches for a group what the directories say, unless this member knows a working group.
+    pub fn report_saved_term(&self, cx: &mut Context<'_>, to: MemberId) {
+        let has_news = self.saved_term.newest.is_some() || !self.saved_term.predecessors.is_empty();
+        if has_news && cx.locks.lacks_group_at(cx.at()) {
+            let report = Box::new(self.saved_term.report(&cx.view, cx.locks));
+            cx.actions.push(Action::Send { to, message: Message::SavedTerm(report) });
+            for id in self.awaited_saved_voters(&cx.view, cx.locks) {
+                self.report_voter(cx, to, id);
+            }
+        }
+    }
+
+    pub fn handle_saved_term(&mut self, report: &SavedTerm) {
+        let saved = &mut self.saved_term;
+        report.terms.iter().for_each(|terms| saved.adopt(terms));
+        saved.record_exits(&report.exited);
+        let voters = saved.voters();
+        saved.left.extend(report.left.iter().filter(|id| voters.contains(id)));
+    }
+}

@@ -1,0 +1,169 @@
+//! Tests of members that restart from disk while voters are missing (`L31`). They take locks, and run no update.
+
+use std::time::Duration;
+
+use hearsay_proto::gossip::RecoveryStatus;
+use hearsay_proto::{Config, Event};
+
+use super::absences::SECOND;
+use super::absent_voters::{force_leave, problem};
+use super::recovery_tests::{operate, status};
+use super::restarts::Deployment;
+use super::users::Users;
+
+/// Whether the member of `host` gets a lock within this time.
+fn locks(deployment: &mut Deployment, host: usize, seconds: u32) -> bool {
+    let world = &mut deployment.users.world;
+    let request = world.command(host, |gossip, now| gossip.lock(now, 1, SECOND * seconds)).unwrap().unwrap();
+    let is_granted = |(_, at, event): &(_, usize, Event)| {
+        *at == host && matches!(event, Event::LockGranted { request: granted, .. } if *granted == request)
+    };
+    world.run_until(SECOND * seconds, SECOND / 10, |world| world.lock_events.iter().any(is_granted));
+    let has_locked = world.lock_events.iter().any(is_granted);
+    world.command(host, |gossip, now| gossip.unlock(now, request));
+    deployment.users.run_for(Duration::ZERO);
+    has_locked
+}
+
+/// Members with disks. The first three are the seeds, and the first one is the coordinator.
+fn cluster(members: usize, config: Config) -> Deployment {
+    let mut users = Users::new(1, members, 0, config);
+    users.world.add_disks(Duration::from_millis(5));
+    let mut deployment = Deployment { users, seeds: vec![0, 1, 2] };
+    (0..members).for_each(|host| deployment.start(host));
+    deployment.users.run_for(SECOND * 10);
+    assert!(locks(&mut deployment, 0, 10));
+    deployment.users.run_for(SECOND * 5);
+    deployment
+}
+
+/// Host 2 leaves, the coordinator's host is partitioned, and the other two restart together.
+fn restart_beside_coordinator(config: Config) -> Deployment {
+    let mut deployment = cluster(3, config);
+    deployment.stop(2, true);
+    deployment.users.world.network.partition(|host| u32::from(host == 0));
+    deployment.stop(1, false);
+    (1..3).for_each(|host| deployment.start(host));
+    deployment
+}
+
+#[test]
+fn restarted_members_wait_for_saved_voters_that_are_a_quorum() {
+    for config in [Config::lan(), Config::wan()] {
+        let mut deployment = restart_beside_coordinator(config);
+        for host in 1..3 {
+            assert!(!locks(&mut deployment, host, 40) && locks(&mut deployment, 0, 5));
+            assert!(problem(&deployment, host).ends_with("behind a partition: m0"), "{host}");
+        }
+        deployment.users.world.network.heal();
+        assert!(locks(&mut deployment, 1, 20));
+        let group = |host| deployment.users.world.gossip(host).unwrap().locks_term().unwrap().group;
+        assert_eq!(group(1), group(0));
+    }
+}
+
+#[test]
+fn each_remedy_ends_the_wait_for_a_saved_voter() {
+    let lose = |config| {
+        let mut deployment = restart_beside_coordinator(config);
+        deployment.users.world.vanish(0);
+        assert!(!locks(&mut deployment, 1, 15));
+        deployment
+    };
+    for host in 1..3 {
+        let mut deployment = lose(Config::lan());
+        force_leave(&mut deployment, host, 0);
+        assert!(locks(&mut deployment, 1, 10), "forceLeave on {host}");
+
+        let mut deployment = lose(Config::lan());
+        let RecoveryStatus::Unconfirmed(plan) = status(&mut deployment.users, host, None) else {
+            panic!("no plan")
+        };
+        assert_eq!(Vec::from_iter(plan.lost.iter().map(|lost| &*lost.record.as_ref().unwrap().name)), ["m0"]);
+        assert!(
+            operate(&mut deployment.users, &[host]) && locks(&mut deployment, 1, 15),
+            "recovery on {host}"
+        );
+    }
+    let mut config = Config::lan();
+    config.locks.presume_dead_after = Some(20_000_000);
+    assert!(locks(&mut lose(config), 1, 15));
+
+    // A new process at the address of the lost one counts, even without its directory.
+    let mut deployment = lose(Config::lan());
+    deployment.users.world.network.heal();
+    deployment.users.world.empty_disk(0, Duration::from_millis(5));
+    deployment.start(0);
+    assert!(locks(&mut deployment, 1, 15));
+}
+
+#[test]
+fn two_of_three_members_resume_after_a_power_failure_also_at_new_addresses() {
+    for lost in 0..3 {
+        let mut deployment = cluster(3, Config::lan());
+        (0..3).for_each(|host| deployment.users.world.vanish(host));
+        let back = [(lost + 1) % 3, (lost + 2) % 3];
+        back.iter().for_each(|host| deployment.users.world.move_address(*host));
+        back.iter().for_each(|host| deployment.start(*host));
+        assert!(locks(&mut deployment, back[0], 15), "host {lost} stays off");
+    }
+}
+
+#[test]
+fn after_graceful_stops_only_the_member_that_ran_last_is_awaited() {
+    for (missing, resumes) in [(0, true), (2, false)] {
+        let mut deployment = cluster(3, Config::lan());
+        (0..3).for_each(|host| deployment.stop(host, true));
+        (0..3).filter(|host| *host != missing).for_each(|host| deployment.start(host));
+        assert_eq!(locks(&mut deployment, 1, 25), resumes);
+        deployment.start(missing);
+        assert!(locks(&mut deployment, 1, 15));
+    }
+}
+
+#[test]
+fn seeds_that_do_not_vote_wait_for_the_voters_that_they_have_saved() {
+    let mut config = Config::lan();
+    let mut users = Users::new(1, 6, 0, config.clone());
+    users.world.add_disks(Duration::from_millis(5));
+    config.locks.declines_to_vote = true;
+    (0..3).for_each(|host| users.world.configure(host, config.clone()));
+    let mut deployment = Deployment { users, seeds: vec![0, 1, 2] };
+    (0..6).for_each(|host| deployment.start(host));
+    deployment.users.run_for(SECOND * 10);
+    assert!(locks(&mut deployment, 3, 10));
+    deployment.users.run_for(SECOND * 5);
+    deployment.users.world.network.partition(|host| u32::from(host < 3));
+    (0..3).for_each(|host| deployment.stop(host, false));
+    (0..3).for_each(|host| deployment.start(host));
+    assert!(!locks(&mut deployment, 0, 30));
+    assert!(problem(&deployment, 0).ends_with("m3, m4, m5"));
+}
+
+/// The initiator of a large cluster first asks only a few members, which need not have the voters' directories.
+#[test]
+fn slow_a_large_cluster_resumes_after_a_power_failure_with_new_addresses() {
+    const MEMBERS: usize = 70;
+    let mut deployment = cluster(MEMBERS, Config::lan());
+    for host in 0..MEMBERS {
+        deployment.users.world.vanish(host);
+        deployment.users.world.move_address(host);
+    }
+    (0..MEMBERS).for_each(|host| deployment.start(host));
+    assert!(locks(&mut deployment, MEMBERS - 1, 15));
+}
+
+/// The third member hears both leaves, and continues alone although its saved term gives it no quorum.
+#[test]
+fn members_that_left_together_wait_for_the_third_through_any_number_of_restarts() {
+    let mut deployment = cluster(3, Config::lan());
+    assert!(locks(&mut deployment, 2, 5));
+    deployment.users.world.network.mute(2);
+    (0..2).for_each(|host| deployment.users.world.leave(host, SECOND * 2));
+    deployment.users.run_for(SECOND * 3);
+    for _ in 0..3 {
+        (0..2).for_each(|host| deployment.stop(host, false));
+        (0..2).for_each(|host| deployment.start(host));
+        assert!(!locks(&mut deployment, 0, 20) && locks(&mut deployment, 2, 20));
+    }
+}
