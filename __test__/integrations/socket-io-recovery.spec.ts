@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { io as connect } from 'socket.io-client'
-import { deferred } from '../../ts/common/errors.js'
+import { deferred, HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
 import { performance } from '../../ts/common/timers.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
@@ -224,6 +224,12 @@ test('a copy is not used while a server that may have restored the session is pa
 const recoveryOf = ({ io }: ChatServer): Recovery =>
   (io.sockets.adapter as unknown as { recovery: Recovery }).recovery
 
+/** Makes the requests of a server's recovery fail. */
+function failRequests(cluster: Cluster, code: HearsayErrorCode): void {
+  const space = cluster.namespace('socket.io', { codec: values })
+  space.request = () => Promise.reject(new HearsayError(code, 'the request failed'))
+}
+
 async function untilCount(count: number, ...servers: ChatServer[]): Promise<void> {
   for (const { io } of servers) await until(async () => (await io.sockets.adapter.serverCount()) === count)
 }
@@ -290,6 +296,38 @@ test('a client that never reads its replay keeps the rooms of that unannounced c
   await mail(b, 'new', 2)
   t.true(await user.move(c))
   t.deepEqual(await user.received(), [1, 2])
+})
+
+for (const code of ['BUSY', 'RESPONDER', 'CODEC', 'VALUE', 'UNKNOWN_MEMBER'] as const) {
+  for (const isHandedOver of [false, true]) {
+    // The exit of a server changes no handover.
+    if (isHandedOver && code === 'UNKNOWN_MEMBER') continue
+    const what = isHandedOver ? 'a handed-over session' : 'a session that was passed on'
+    test(`${what} is not used if its next server fails with ${code}`, async (t) => {
+      const { tc, start } = await fleet(t, 3)
+      const a = await start()
+      const [b, c] = [await start(), await start({ requestsTimeout: 2_000 })]
+      const user = await ChatUser.connect(t, isHandedOver ? a : c)
+      if (isHandedOver) await a.close()
+      await untilCount(isHandedOver ? 2 : 3, b, c)
+      c.lag()
+      t.true(await user.move(b))
+      user.remote.join('new')
+      failRequests(tc.clusters[2] as Cluster, `ERR_HEARSAY_${code}`)
+      t.false(await user.move(c))
+    })
+  }
+}
+
+test('a session that the application has ended on another server is not recovered', async (t) => {
+  const { start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  a.lag()
+  t.true(await user.move(b))
+  user.remote.disconnect()
+  await until(() => !user.socket.connected)
+  t.false(await user.move(a))
 })
 
 test('a search continues if the first server to report a session has dropped its copy', async (t) => {
@@ -422,6 +460,32 @@ test('a server that starts during a partition changes the offset of a forwarded 
   await until(() => recoveryOf(newcomer).has(pid))
   t.deepEqual([await user.move(newcomer), await user.move(c)], [true, false])
   tc.heal()
+})
+
+test('a recovered client must reconnect if its server learns late of packets that predate it', async (t) => {
+  const { start, next } = await fleet(t, 3)
+  const [a, b] = [await start(), await start()]
+  const [user, fresh] = [await ChatUser.connect(t, a), await ChatUser.connect(t, b)]
+  t.true(await user.move(b))
+  // A server that was partitioned announces a packet of a minute ago, which no other server can supply.
+  const space = next().namespace('socket.io', { codec: values })
+  await space.request('m1', 'servers', [['/', 'ab', 'rooms', true, [1, 60_000]]])
+  t.deepEqual([...b.io.sockets.sockets.keys()], [fresh.socket.id])
+  t.false(await user.move(b))
+})
+
+test('a connection can lose 16 packets before a room change, wherever its trail is trimmed', async (t) => {
+  const { start } = await fleet(t, 1)
+  const a = await start()
+  const user = await ChatUser.connect(t, a)
+  for (const read of range(36)) {
+    await mail(a, 'room', ...range(read))
+    await user.received()
+    user.losePackets()
+    await mail(a, 'room', ...range(16))
+    for (const room of ['one', 'two']) user.remote.join(`${room} ${read}`)
+    t.true(await user.move(a))
+  }
 })
 
 test('a client waits for a silent server only if that server has restored its session', async (t) => {

@@ -137,6 +137,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       hub: () => this.#hub?.recovery,
       isRemoved: () => this.nsp.server._nsps.get(this.nsp.name) !== this.nsp,
       isRunning: (uid) => this.#servers.running.has(uid),
+      hasClosed: (uid) => this.#servers.hasClosed(uid),
       peers: () => this.#servers.recoveryPeers(),
       emit: (room, data) =>
         this.#broadcast({ type: EVENT_PACKET_TYPE, data }, { rooms: new Set([room]), except: new Set() }),

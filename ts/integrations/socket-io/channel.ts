@@ -20,7 +20,7 @@ const JOIN_GRACE_MS = 2_000
 export interface ChannelHost {
   readonly namespace: string
   /** The adapter, which emits `create-room` and `delete-room`. */
-  readonly adapter: EventEmitter & { rooms: ReadonlyMap<unknown, unknown> }
+  readonly adapter: EventEmitter & { rooms: ReadonlyMap<unknown, unknown>; recovery: unknown }
   readonly servers: RemoteServers
   receive(message: AdapterMessage, from: string): void
   /** Called when `interest` has changed, which the other servers must learn. */
@@ -88,7 +88,10 @@ export class Channel {
   #roomTopicsOf(message: AdapterMessage, hub: Hub, rooms: RoomTopics): string[] | undefined {
     if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return undefined
     if (performance.now() - this.#memberJoinedAt < hub.roundTrips.timeoutMs(JOIN_GRACE_MS)) return undefined
-    for (const { takes } of this.#host.servers.running.values())
+    const { adapter, servers } = this.#host
+    // Servers that have been declared dead get these broadcasts after a partition, but only on their own topics.
+    if (adapter.recovery !== undefined || servers.running.size === 0) return undefined
+    for (const { takes } of servers.running.values())
       if (takes !== 'rooms' && takes !== 'none') return undefined
     return rooms.topics(message.data.opts.rooms)
   }

@@ -91,6 +91,10 @@ export class RemoteServers {
     return server
   }
 
+  hasClosed(uid: string): boolean {
+    return this.#closed.has(uid)
+  }
+
   recordClosed(uid: string, from: string): void {
     this.#closed.set(uid, from)
     this.remove(uid)

@@ -5,8 +5,14 @@ import type { DisconnectedSession } from './wire.js'
 
 /** Maximum number of servers from which the same packets are requested. */
 const SOURCES_MAX = 3
+/** How often a new server tries to copy the history. The delay grows by this much after each round. */
+const HISTORY_ROUNDS_MAX = 5
+const HISTORY_RETRY_DELAY_MS = 100
+/** How long after the history a new server copies what it lacked. Lost broadcasts are repaired by then. */
+const STRAGGLERS_DELAY_MS = 1_000
 /** How long a replay waits for broadcasts that no other server could supply. */
-const IN_FLIGHT_WAIT_MS = 200
+const IN_FLIGHT_WAIT_MS = 1_000
+const IN_FLIGHT_CHECK_INTERVAL_MS = 50
 
 /** Fills a log with the packets that were sent before its server started, or that have not arrived. */
 export class Backfill {
@@ -24,11 +30,34 @@ export class Backfill {
     this.#timeoutMs = timeoutMs
   }
 
-  /** Copies the recent packets and handovers of one server, so that they outlive a whole deployment. */
+  /**
+   * Copies the recent packets and handovers of one server, so that they outlive a whole deployment. Resolves with
+   * whether that server's history was complete.
+   */
   async copyHistory(): Promise<boolean> {
-    for (const peer of this.#sources().slice(0, SOURCES_MAX))
-      if (await this.#peers.requestCopies(peer)) return true
+    const copied = new Set<string>()
+    for (let round = 0; round < HISTORY_ROUNDS_MAX; round++) {
+      // A member that has only just joined may not be known to the others yet, so that they cannot send to it.
+      if (round > 0) await sleep(HISTORY_RETRY_DELAY_MS * round, { ref: false })
+      const sources = this.#sources().filter(({ uid }) => !copied.has(uid))
+      for (const peer of sources.slice(0, SOURCES_MAX - copied.size)) {
+        const result = await this.#peers.requestCopies(peer)
+        if (result === 'complete') return true
+        if (result === 'partial') copied.add(peer.uid)
+      }
+    }
     return false
+  }
+
+  /** Copies the packets that predate this server, but had not reached the source of its history in time. */
+  async copyStragglers(): Promise<void> {
+    await sleep(STRAGGLERS_DELAY_MS, { ref: false })
+    const [peer] = this.#sources()
+    if (peer === undefined) return
+    // Their senders may have closed, and be unknown here.
+    await this.#peers.requestCopies(peer, [])
+    const after = this.#log.stragglers()
+    if (after.length > 0) await this.#peers.requestCopies(peer, after)
   }
 
   /** Resolves with the complete replay of a session, or with undefined if some packets are unavailable. */
@@ -48,9 +77,12 @@ export class Backfill {
         if (!(await this.#transfer)) break
       }
     }
-    await sleep(IN_FLIGHT_WAIT_MS)
-    const replay = collect()
-    return replay?.lacking.length === 0 ? replay : undefined
+    for (let waitedMs = 0; waitedMs < IN_FLIGHT_WAIT_MS; waitedMs += IN_FLIGHT_CHECK_INTERVAL_MS) {
+      await sleep(IN_FLIGHT_CHECK_INTERVAL_MS)
+      const replay = collect()
+      if (replay === undefined || replay.lacking.length === 0) return replay
+    }
+    return undefined
   }
 
   /** Resolves with whether the replay lacks no more packets. */

@@ -55,6 +55,7 @@ export class Connections {
     const replayed = replay?.packets.map(({ position }) => position)
     const trail = new Trail(this.#log, start, replayed, ahead.length > 0 ? new Map(ahead) : undefined)
     this.#log.hasHadClients = true
+    if (replay !== undefined) this.#log.hasHadRecoveredClients = true
     this.#byId.set(socket.id, { socket, trail })
     this.#byPid.set(socket.pid, socket)
   }
@@ -73,6 +74,12 @@ export class Connections {
     // `_onclose` makes Socket.IO save the session immediately, without waiting for the transport to close.
     socket?._onclose('transport close')
     socket?.conn.close(true)
+  }
+
+  /** Closes the recovered clients that lack a sender's packets up to `number`, so that they recover again. */
+  closeBehind(server: string, number: number): void {
+    for (const { socket, trail } of [...this.#byId.values()])
+      if (socket.recovered && (trail.ahead?.get(server) ?? 0) < number) this.close(socket.pid)
   }
 
   /** Lists the IDs of the recovered clients that have a packet already. Call it before the packet is logged. */

@@ -3,11 +3,11 @@ import type { DeliveryOrder, LogEntry } from './packet-log.js'
 import { HANDOVER_PACKETS_MAX } from './trail.js'
 import type { PacketNumbers, SavedSession, SessionHandover } from './wire.js'
 
-/** Builds the handover of a server's sessions. It omits the order of the packets before position `from`. */
-export function createHandover(source: DeliveryOrder, sessions: SavedSession[], from = 0): SessionHandover {
+/** Builds the handover of a server's sessions. */
+export function createHandover(source: DeliveryOrder, sessions: SavedSession[]): SessionHandover {
   const heard = source.heard()
   const indexes = new Map(heard.map(([server], index) => [server, index]))
-  const first = Math.max(from, source.first, source.end - HANDOVER_PACKETS_MAX)
+  const first = Math.max(source.first, source.end - HANDOVER_PACKETS_MAX)
   const order: SessionHandover['order'] = []
   for (let position = first; position < source.end; position++) {
     const { server, number, previous } = source.entryAt(position) as LogEntry
@@ -23,6 +23,14 @@ export function createHandover(source: DeliveryOrder, sessions: SavedSession[], 
     uptimeMs: performance.now() - source.heardSince,
   }
 }
+
+/** Builds a later message of a handover. Its `first` lies beyond the log, and is never 0, which marks it as such. */
+export function continuationOf(whole: SessionHandover, sessions: SavedSession[]): SessionHandover {
+  return { ...whole, sessions, peers: [], heard: [], order: [], first: whole.first + whole.order.length + 1 }
+}
+
+/** The first message of a handover lists a sender, unless its log has always been empty. */
+export const isContinuation = ({ heard, first }: SessionHandover): boolean => heard.length === 0 && first > 0
 
 /** The delivery order of a server that has closed, from the first message of its handover. */
 export class ClosedServer implements DeliveryOrder {

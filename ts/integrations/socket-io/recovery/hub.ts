@@ -1,7 +1,7 @@
 import { BoundedMap } from '../../../common/bounded.js'
 import { attempt } from '../../../common/errors.js'
 import { getOrMake } from '../../../common/maps.js'
-import { classifyFailure, isUnanswered } from '../../../common/peer-failure.js'
+import { classifyFailure, isAbsent } from '../../../common/peer-failure.js'
 import type { LimitReached } from '../../../common/reached-limits.js'
 import type { RoundTrips } from '../../../common/round-trips.js'
 import { connectionless } from '../../../messages/connectionless.js'
@@ -9,7 +9,7 @@ import type { Inbound } from '../../../messages/inbound.js'
 import type { Namespace } from '../../../namespace.js'
 import type { MemberLiveness } from '../liveness.js'
 import { EventLoopPacer } from '../turns.js'
-import { type Announcement, isUnsendable } from '../wire.js'
+import type { Announcement } from '../wire.js'
 import { Batcher } from './batcher.js'
 import { Poller } from './polls.js'
 import {
@@ -17,14 +17,14 @@ import {
   isCopyRequest,
   isRecoveryMessage,
   isRestores,
-  isResumeRequest,
   isSessionQuery,
+  isSessionRequest,
   isStrings,
   type PacketNumbers,
   type RecoveryMessage,
   type Restore,
-  type ResumeRequest,
   type SessionQuery,
+  type SessionRequest,
 } from './wire.js'
 
 /** Topic on which a server requests the session of a client that has reconnected from another server. */
@@ -49,9 +49,9 @@ export interface HubRecovery {
   checkRestored(version: string): boolean
   recordRestored(pid: string, version: string): void
   /** Returns the session of a client that has reconnected elsewhere; undefined if it is not here. */
-  describeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | undefined>
+  describeSession(request: SessionRequest): Promise<DisconnectedSession | undefined>
   receive(message: RecoveryMessage, from: string): void
-  /** Answers a request for packets. Resolves with false if this server has closed. */
+  /** Answers a request for packets. Resolves with false if this server has closed, or lacks a part of the history. */
   sendCopies(member: string, after: PacketNumbers | undefined): Promise<boolean>
 }
 
@@ -66,7 +66,7 @@ interface HubParts {
   readonly inbound: Inbound
   readonly roundTrips: RoundTrips
   readonly members: MemberLiveness
-  readonly adapters: { of(namespace: string): RecoveringAdapter[]; all(): Iterable<RecoveringAdapter> }
+  readonly adapters: { of(namespace: string): RecoveringAdapter[] }
 }
 
 /** Routes the messages of connection state recovery for all namespaces of one process. */
@@ -136,9 +136,8 @@ export class RecoveryHub {
     try {
       return await this.inbound.request(member, topic, query, isStrings, options)
     } catch (error) {
-      const isMissed = isUnsendable(error) || isUnanswered(classifyFailure(error))
-      // Otherwise the server has closed or exited.
-      if (!isMissed && this.#hub.members.unreachableAt(member) === undefined) return []
+      // The server has closed or exited.
+      if (isAbsent(classifyFailure(error)) && this.#hub.members.unreachableAt(member) === undefined) return []
       this.recordFallback(member)
       return undefined
     }
@@ -147,7 +146,7 @@ export class RecoveryHub {
   /** Serves the other servers, until the returned functions are called. */
   listen(): (() => void)[] {
     const receive = (message: RecoveryMessage, { from }: { from: string }): void => {
-      for (const { recovery } of this.#adaptersOf(message.namespace)) recovery?.receive(message, from)
+      for (const { recovery } of this.#hub.adapters.of(message.namespace)) recovery?.receive(message, from)
     }
     const answerPolls = (
       topic: string,
@@ -155,38 +154,33 @@ export class RecoveryHub {
     ): (() => void) =>
       this.inbound.respond(topic, isSessionQuery, (query) =>
         query.flatMap(([namespace, id]) =>
-          this.#adaptersOf(namespace).flatMap(({ recovery }) => (recovery && knows(recovery, id) ? id : [])),
+          this.#hub.adapters
+            .of(namespace)
+            .flatMap(({ recovery }) => (recovery && knows(recovery, id) ? id : [])),
         ),
       )
     return [
-      this.inbound.respond(SESSIONS_TOPIC, isResumeRequest, (request, { from }) =>
-        this.#describeSession(request, from),
-      ),
+      this.inbound.respond(SESSIONS_TOPIC, isSessionRequest, (request) => this.#describeSession(request)),
       this.inbound.subscribe(RECOVERY_TOPIC, isRecoveryMessage, receive),
       this.inbound.respond(RECOVERY_TOPIC, isRecoveryMessage, receive),
       this.inbound.subscribe(RESTORED_TOPIC, isRestores, (restores, { from }) => {
         for (const [namespace, pid, version] of restores) {
           this.lastRestorers.set(pid, from)
-          for (const { recovery } of this.#adaptersOf(namespace)) recovery?.recordRestored(pid, version)
+          for (const { recovery } of this.#hub.adapters.of(namespace)) recovery?.recordRestored(pid, version)
         }
       }),
       answerPolls(LOCATE_TOPIC, (recovery, pid) => recovery.has(pid)),
       answerPolls(RESTORED_TOPIC, (recovery, version) => recovery.checkRestored(version)),
       this.inbound.respond(COPY_TOPIC, isCopyRequest, ({ namespace, to, after }, { from }) => {
-        const adapter = this.#adaptersOf(namespace).find(({ announcement }) => announcement[1] === to)
+        const adapter = this.#hub.adapters.of(namespace).find(({ announcement }) => announcement[1] === to)
         return adapter?.recovery?.sendCopies(from, after) ?? false
       }),
     ]
   }
 
-  /** Lists the adapters of a namespace, or all adapters for a request that names none. */
-  #adaptersOf(namespace: string | undefined): RecoveringAdapter[] {
-    return namespace === undefined ? [...this.#hub.adapters.all()] : this.#hub.adapters.of(namespace)
-  }
-
-  async #describeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | null> {
-    for (const { recovery } of this.#adaptersOf(request.namespace)) {
-      const found = await recovery?.describeSession(request, from).catch(() => undefined)
+  async #describeSession(request: SessionRequest): Promise<DisconnectedSession | null> {
+    for (const { recovery } of this.#hub.adapters.of(request.namespace)) {
+      const found = await recovery?.describeSession(request).catch(() => undefined)
       if (found !== undefined) return found
     }
     return null

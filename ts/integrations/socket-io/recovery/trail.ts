@@ -10,8 +10,8 @@ import {
   type TrailSection,
 } from './wire.js'
 
-/** Minimum number of packets that a trail remembers. It is trimmed at twice this length. */
-const TRAIL_LENGTH = 16
+/** A trail remembers at least 16 lost packets, and the client's offset before them. It is trimmed at twice this length. */
+const TRAIL_LENGTH = 17
 /** Maximum length of a replay that a trail remembers after it was trimmed. */
 const EARLIER_POSITIONS_MAX = 4_096
 /** The same maximum in a handover, which sends the trails of all clients to all servers. */
@@ -29,6 +29,7 @@ export class Trail {
   readonly #log: PacketLog
   /** The position of the first packet after the replay. */
   readonly #connectedAt: number
+  readonly #createdAt = performance.now()
   #positions: number[]
   #start: string | undefined
   #stableFrom = 0
@@ -90,6 +91,7 @@ export class Trail {
 
   /** Call it when the client disconnects. */
   save(): SavedTrail {
+    const isOld = performance.now() - this.#createdAt > this.#log.keepMs
     return {
       start: this.#start,
       positions: [...this.#positions],
@@ -97,7 +99,8 @@ export class Trail {
       stableOffset: this.#stableOffset,
       earlier: this.#earlier,
       end: this.#log.end,
-      ahead: [...(this.ahead ?? [])].filter(([server, number]) => number > this.#log.heardFrom(server)),
+      // A sender that this server has not heard of for so long has closed, and its packets have expired.
+      ahead: [...(this.ahead ?? [])].filter(([server]) => !isOld || this.#log.knows(server)),
     }
   }
 }
@@ -105,7 +108,7 @@ export class Trail {
 /** Omits the part of a session's trail that is too long for a handover. */
 export function trimForHandover(session: SavedSession): SavedSession {
   const { trail } = session
-  if (trail?.earlier === undefined || trail.earlier.positions.length <= HANDOVER_EARLIER_POSITIONS_MAX)
+  if (trail.earlier === undefined || trail.earlier.positions.length <= HANDOVER_EARLIER_POSITIONS_MAX)
     return session
   return { ...session, trail: { ...trail, earlier: undefined } }
 }
@@ -123,17 +126,15 @@ export function resumePointOf(
   { server, position }: ResumeRequest,
 ): ResumePoint | undefined {
   const isOwn = server === order.server && Number.isInteger(position)
-  if (trail !== undefined) {
-    const offset = offsetOf(server, position)
-    const pointIn = ({ start, positions }: TrailSection, from: number): ResumePoint | undefined => {
-      const index = isOwn ? positions.indexOf(position) : -1
-      return index >= 0 || offset === start ? { lost: positions.slice(index + 1), from } : undefined
-    }
-    const point = pointIn(trail, trail.end) ?? (trail.earlier && pointIn(trail.earlier, trail.stableFrom))
-    if (point !== undefined) return point
-    if (offset === trail.stableOffset) return { lost: [], from: trail.stableFrom }
+  const offset = offsetOf(server, position)
+  const pointIn = ({ start, positions }: TrailSection, from: number): ResumePoint | undefined => {
+    const index = isOwn ? positions.indexOf(position) : -1
+    return index >= 0 || offset === start ? { lost: positions.slice(index + 1), from } : undefined
   }
-  const { stableFrom, end } = trail ?? { stableFrom: 0, end: order.end }
+  const { stableFrom, end } = trail
+  const point = pointIn(trail, end) ?? (trail.earlier && pointIn(trail.earlier, stableFrom))
+  if (point !== undefined) return point
+  if (offset === trail.stableOffset) return { lost: [], from: stableFrom }
   return isOwn && position >= stableFrom && position < end ? { lost: [], from: position + 1 } : undefined
 }
 
@@ -158,14 +159,14 @@ export function describeSession(
     const { server, previous } = order.entryAt(position) as LogEntry
     if (previous < (had.get(server) ?? 0)) had.set(server, previous)
   }
-  for (const [server, number] of trail?.ahead ?? []) had.set(server, Math.max(had.get(server) ?? 0, number))
+  for (const [server, number] of trail.ahead) had.set(server, Math.max(had.get(server) ?? 0, number))
   return {
     session,
     version,
     isUnconfirmed,
     lost,
     had: [...had],
-    latest: order.latest(),
+    latest: [...order.latest(), ...trail.ahead],
     uptimeMs: performance.now() - order.heardSince,
   }
 }
