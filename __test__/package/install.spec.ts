@@ -130,6 +130,10 @@ test.serial('npm pack in a clone builds what it packs, and the packed library wo
   const packed = await run('npm', ['pack'], repository, BUILT)
   t.is(packed.code, 0, packed.stderr)
   t.is(manifest(), before, 'the clone keeps its manifest')
+  // The scripts of `npm pack` inherit its flags.
+  const listed = await run('npm', ['pack', '--json', '--dry-run'], repository, BUILT)
+  t.regex(listed.stdout, /"filename": "hearsay-.*\.tgz"/, listed.stderr)
+  t.is(manifest(), before)
   const name = readdirSync(repository).find((file) => file.endsWith('.tgz')) ?? ''
   const app = application('from-packed')
   const ended = await run('npm', ['install', ...QUIET, join(repository, name)], app)
