@@ -141,4 +141,18 @@ test('an agent takes any option from --config and --set, and its other flags ove
   t.regex(await rejected(), /^(?!.*SECRET).*not valid JSON/s)
   writeFileSync(file, '[]')
   t.regex(await rejected(), /must contain a JSON object/)
+  writeFileSync(file, '{ "cluster": "café" }', 'latin1')
+  t.regex(await rejected('--set', 'gossip.fanout=0'), /save it as UTF-8/)
+})
+
+test('an agent takes a name that looks like a number, and seeds without JSON, from --set', async (t) => {
+  await using other = await Cluster.start({ bind: '127.0.0.1:0', cluster: '2027' })
+  const { address } = other.self
+  const forms = { '01': address, true: `${address}, ${address}`, 3: JSON.stringify([address]) }
+  for (const [name, seeds] of Object.entries(forms)) {
+    const settings = [`name=${name}`, 'cluster=2027', `seeds=${seeds}`].flatMap((one) => ['--set', one])
+    const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', ...settings])
+    t.teardown(() => void agent.process.kill())
+    t.regex(await agent.printed(/ready/), new RegExp(` member ${name} at .*memberJoined`, 's'))
+  }
 })

@@ -82,11 +82,12 @@ onTerminal('watch members fits a short terminal and lists dead members first', a
   await terminal.shows('dead')
   terminal.type('\x03')
   await terminal.ended
-  const screens = terminal.printed().split('\x1b[H\x1b[2J')
+  t.is(terminal.printed().split('\x1b[2J').length, 2, 'each clearing can add a screen to the scrollback')
+  const screens = terminal.printed().split('\x1b[H')
   const screen = screens.find((one) => one.includes('dead')) ?? ''
   const lines = stripVTControlCharacters(screen).split('Ctrl-C ends')[0]?.split('\r\n') ?? []
   t.is(lines.length, 9, 'and the line of the cursor')
-  t.true(screen.startsWith('\x1b[?7l') && screen.includes('\x1b[?7h'), 'long lines are cut off')
+  t.true(screen.startsWith('\x1b[2K\x1b[?7l') && screen.includes('\x1b[?7h'), 'long lines are cut off')
   t.regex(lines[0] ?? '', /^NAME +ADDRESS/)
   t.regex(lines[1] ?? '', /^m9 .* dead /)
   t.is(lines[6], 'and 7 more')
@@ -105,6 +106,22 @@ onTerminal('watch members shows phi as it grows, without an event', async (t) =>
   terminal.type('\x03')
   await terminal.ended
   t.false(terminal.printed().includes('hearsay:'))
+})
+
+onTerminal('watch members outlasts failed redraws, and exits when the member leaves', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [member] = tc.clusters
+  let requests = 0
+  const authorize = ({ url = '' }) => !url.startsWith('/v1/members') || ++requests !== 2
+  const { url = '' } = (await member?.listen({ port: 0, authorize })) ?? {}
+  const terminal = startOnTerminal(['watch', 'members'], { HEARSAY_HTTP: url }, 10)
+  await until(() => requests >= 4 || terminal.printed().includes('hearsay:'))
+  await member?.leave()
+  t.is(await terminal.ended, 1)
+  t.regex(
+    terminal.printed(),
+    /not current: not authorized.*Ctrl-C ends.*hearsay: the member has stopped\r\n$/s,
+  )
 })
 
 test('a live member with an overdue heartbeat is not green', (t) => {

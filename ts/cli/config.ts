@@ -2,7 +2,7 @@ import { attempt, messageOf } from '../common/errors.js'
 import type { ClusterOptions } from '../options/options.js'
 import { type Args, UsageError } from './args.js'
 import type { OptionSpec } from './command.js'
-import { readText } from './text-file.js'
+import { readExactText } from './text-file.js'
 
 /** The flags with which a command takes any option of `Cluster.start`. */
 export const CONFIG_OPTIONS: Readonly<Record<string, OptionSpec>> = {
@@ -37,7 +37,9 @@ export const parseWholeNumber = (text: string): number | undefined =>
 function readConfigFile(path: string): Options {
   let options: unknown
   try {
-    options = JSON.parse(readText(path))
+    const text = readExactText(path)
+    if (text === undefined) throw new Error('the file has an unknown encoding: save it as UTF-8')
+    options = JSON.parse(text)
   } catch (error) {
     // The parser's message can quote the file, which may hold encryption keys.
     const cause = error instanceof SyntaxError ? describeSyntaxError(error) : messageOf(error)
@@ -52,16 +54,23 @@ function describeSyntaxError({ message }: SyntaxError): string {
   return `the file is not valid JSON${place}; JSON needs double quotes, and allows no comments or trailing commas`
 }
 
-/** Turns `gossip.fanout` and `2` into `{ gossip: { fanout: 2 } }`. A value that is not JSON is a string. */
-function parseSetting([path, text]: [string, string]): Options {
-  const isTag = path.startsWith('tags.')
-  const names = isTag ? ['tags', path.slice('tags.'.length)] : path.split('.')
+/** The options whose value is text, even if it looks like a number. */
+const TEXT_OPTION = /^(?:name|cluster|storage\.path|tags\..*)$/s
+
+/** Parses the value of an option. A value that is not JSON is a string, or a comma-separated list. */
+function parseValue(path: string, text: string): unknown {
   // The manual writes strings in single quotes, and cmd.exe does not remove them.
-  const string = text.replace(/^'(.*)'$/s, '$1')
-  const value: unknown = isTag
-    ? string
-    : (parseWholeNumber(text) ?? attempt(() => JSON.parse(text)) ?? string)
-  return names.reduceRight((inner, name) => ({ [name]: inner }), value) as Options
+  const string = text.replace(/^(['"])(.*)\1$/s, '$2')
+  if (TEXT_OPTION.test(path)) return string
+  const isList = (path === 'seeds' || path === 'keys') && !/^\[\s*["'\]]/.test(string)
+  if (isList) return string.split(',').map((item) => item.trim())
+  return parseWholeNumber(text) ?? attempt(() => JSON.parse(string)) ?? string
+}
+
+/** Turns `gossip.fanout` and `2` into `{ gossip: { fanout: 2 } }`. */
+function parseSetting([path, text]: [string, string]): Options {
+  const names = path.startsWith('tags.') ? ['tags', path.slice('tags.'.length)] : path.split('.')
+  return names.reduceRight((inner, name) => ({ [name]: inner }), parseValue(path, text)) as Options
 }
 
 /** The options of `--config`, overridden by those of `--set`. `Cluster.start` validates them. */

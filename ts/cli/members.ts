@@ -22,7 +22,7 @@ const STATUSES = ['alive', 'suspect', 'dead', 'left', 'all']
 const COLUMNS_HELP = [
   'STATUS is alive, suspect (not answering, but not yet declared dead), dead or left. A dead member is marked as replaced if another member has started in its place. A live member is marked as blocked if its event loop does not run.',
   'SINCE is when the queried member learned of the death or leave.',
-  'PHI measures how overdue a heartbeat is: below 8 is normal, and 8 or more triggers a probe. Each member monitors only a few peers, and shows - for the rest.',
+  'PHI measures how overdue a heartbeat is: below failureDetector.threshold, 8 by default, is normal, and more triggers a probe. Each member monitors only a few peers, and shows - for the rest.',
 ].join('\n')
 
 const MEMBER_LIST_OPTIONS = {
@@ -142,31 +142,50 @@ const NON_MEMBER_LINES = 5
 
 /**
  * Renders as many members as fit the terminal. If some must be omitted, those that are not alive come first.
+ * `failure` says why they could not be fetched again.
  */
-function renderScreen(found: readonly Shown[], context: Context): string {
+function renderScreen(found: readonly Shown[], context: Context, failure?: string): string {
   const room = Math.max((process.stdout.rows || Number.POSITIVE_INFINITY) - NON_MEMBER_LINES, 1)
   const isGone = ({ liveness, replaced }: Shown): boolean => liveness !== 'alive' && !replaced
   const first = [...found.filter(isGone), ...found.filter((member) => !isGone(member))].slice(0, room)
   const shown = found.length > room ? first : found
   const more = found.length > room ? `and ${found.length - room} more\n` : ''
-  const status = paint(`${formatUtc(Date.now())}, Ctrl-C ends`, 'soft', context.colour)
-  // Disable line wrap for the table, so that a member with many tags still takes one line.
-  return `\x1b[?7l${renderMemberTable(shown, context)}\x1b[?7h${more}\n${status}\n`
+  const status =
+    failure === undefined
+      ? paint(`${formatUtc(Date.now())}, Ctrl-C ends`, 'soft', context.colour)
+      : paint(`not current: ${plain(failure)}`, 'warn', context.colour)
+  // Disable line wrap, so that a member with many tags still takes one line.
+  return `\x1b[?7l${renderMemberTable(shown, context)}${more}\n${status}\n\x1b[?7h`
 }
 
 /** Phi grows between events, so `watch members` redraws at this interval. */
 const REDRAW_INTERVAL_MS = 500
 
+/** Overwrites the screen. Clearing it would flicker, and many terminals would copy it to their scrollback. */
+const overwrite = (screen: string): string => `\x1b[H\x1b[2K${screen.replaceAll('\n', '\n\x1b[2K')}\x1b[J`
+
 /** Redraws the table until the member stops. */
 async function watchOnTerminal(context: Context): Promise<void> {
-  for (let isFirst = true; ; isFirst = false) {
-    const found = await selectMembers(context).catch((error) => {
-      if (isFirst || context.signal.aborted) throw error
-      throw new CommandFailed(`the member has stopped or does not answer: ${messageOf(error)}`)
-    })
-    context.print(`\x1b[H\x1b[2J${renderScreen(found, context)}`)
-    await sleep(REDRAW_INTERVAL_MS, undefined, { signal: context.signal })
+  let found = await selectMembers(context)
+  context.print(`\x1b[2J${overwrite(renderScreen(found, context))}`)
+  const finished = new AbortController()
+  const redraw = async (): Promise<void> => {
+    for (;;) {
+      await sleep(REDRAW_INTERVAL_MS, undefined, { signal: finished.signal })
+      let failure: string | undefined
+      try {
+        found = await selectMembers(context)
+      } catch (error) {
+        failure = messageOf(error)
+      }
+      if (!finished.signal.aborted) context.print(overwrite(renderScreen(found, context, failure)))
+    }
   }
+  // The event stream decides when the member is gone, because it outlasts a longer pause than a request does.
+  const followEvents = async (): Promise<void> => {
+    for await (const _ of context.client.stream('v1/events'));
+  }
+  await Promise.race([redraw(), followEvents()]).finally(() => finished.abort())
 }
 
 /** Prints the table once, and then a line for each change, until the member stops. */
