@@ -154,6 +154,16 @@ test.serial('writes are kept for each mode, with the copies that the members cou
   })
 })
 
+test.serial('a member that starts while its peers are silenced joins once they are back', async (t) => {
+  const { playground } = await serve(t, 1)
+  await playground.act({ type: 'silence', member: 'm1' })
+  await playground.act({ type: 'add' })
+  const { cluster } = playground.experiment.fleet.node('m2')
+  t.is(cluster.size, 1)
+  await playground.act({ type: 'resume', member: 'm1' })
+  await until(() => cluster.size === 2)
+})
+
 test.serial('an action of the user stops a story', async (t) => {
   const { playground } = await serve(t, 1)
   await playground.act({ type: 'story', id: 'failure' })

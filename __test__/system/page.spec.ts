@@ -271,6 +271,21 @@ test('a phone shows a long topic within its width, code in problems, and aligned
   t.is(new Set(await page.evaluate<number[]>(edges)).size, 1)
 })
 
+test('large values delay the next previews, but not those of another prefix', async (t) => {
+  await using own = await createTestCluster(1, { logger: {} })
+  const [self] = own.clusters as [Cluster]
+  for (const key of ['large/1', 'large/2']) self.state.set(key, 'x'.repeat(900_000))
+  self.state.set('small', 'short')
+  const page = await newPage(t)
+  // With a stopped clock, no delay ever passes.
+  await page.addInitScript('performance.now = () => 1')
+  await page.goto((await self.listen({ port: 0 })).url)
+  await page.locator('.keys .preview', { hasText: '"xxx' }).first().waitFor()
+  await page.getByLabel('Show keys with this prefix').fill('small')
+  await page.locator('.keys .preview', { hasText: '"short"' }).waitFor()
+  t.is(await page.locator('.keys li').count(), 1)
+})
+
 test('pod names are shown whole, and an isolated member shows no peer as alive', async (t) => {
   const name = (i: number) => `checkout-service-api-7d9f8c6b54-${['x2k9p', 'x7mqz', 'zb4tw'][i]}`
   await using own = await createTestCluster(3, (i) => ({ name: name(i), profile: 'lan', logger: {} }))

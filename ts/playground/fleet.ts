@@ -144,9 +144,10 @@ export class Fleet {
     return node
   }
 
+  /** One reachable member. Without any, all running members, which a new member retries until a fault is removed. */
   #seeds(side: number): string[] {
-    const reachable = this.connected.filter((node) => node.side === side)
-    return reachable.slice(0, 1).map(({ address }) => address)
+    const reachable = this.connected.find((node) => node.side === side)
+    return (reachable === undefined ? this.running : [reachable]).map(({ address }) => address)
   }
 
   /**

@@ -89,6 +89,10 @@ export function drawPartition(partition: View['partition']): void {
     byId('keys'),
     repair !== null && repair.differences.length > 0 && drawDifferences(repair),
     drawKeys(partition),
+    repair !== null &&
+      repair.repairBytes > repair.stateBytes &&
+      repair.keys < SAMPLE.keys &&
+      note('A state this small is cheaper to copy than to compare. Add the sample keys, and split again.'),
   )
   byId('fill').hidden = keys.some(({ key }) => key.startsWith(SAMPLE.prefix))
 }
