@@ -164,6 +164,19 @@ test.serial('a member that starts while its peers are silenced joins once they a
   await until(() => cluster.size === 2)
 })
 
+test.serial('a key that one side rewrites with the same value differs, as the roots do', async (t) => {
+  const { playground } = await serve(t, 2)
+  const write = { type: 'write', member: 'm1', value: 'hello' } as const
+  for (const key of ['kept', 'rewritten']) await playground.act({ ...write, key })
+  await until(() => playground.experiment.fleet.node('m2').cluster.state.size === 2)
+  await playground.act({ type: 'split' })
+  await playground.act({ ...write, key: 'rewritten' })
+  await until(() => `${playground.view.partition.keys.map(({ differs }) => differs)}` === 'false,true')
+  await playground.act({ type: 'heal' })
+  await until(() => !playground.experiment.replicas.isRepairing)
+  t.like(playground.view.partition.repair?.differences, [{ key: 'rewritten', lastWriter: 'm1' }])
+})
+
 test.serial('an action of the user stops a story', async (t) => {
   const { playground } = await serve(t, 1)
   await playground.act({ type: 'story', id: 'failure' })

@@ -209,7 +209,7 @@ export class Experiment {
     const watch = async (): Promise<void> => {
       for await (const change of cluster.state.watch()) {
         this.#spread?.observe(cluster, change, now())
-        if (change.origin !== name) this.replicas.observe(change.key)
+        this.replicas.observe(cluster, change, change.origin !== name)
       }
     }
     watch().catch((error: Error) => this.#note('dead', `${name}: ${error.message}`))

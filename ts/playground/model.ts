@@ -140,6 +140,8 @@ export interface Side {
 export interface KeyRow {
   key: string
   values: (string | null)[]
+  /** Whether the sides have different writes, even if their values are equal. */
+  differs: boolean
 }
 
 export interface Repair {

@@ -1,4 +1,5 @@
 import type { Cluster } from '../cluster.js'
+import { getOrMake } from '../common/maps.js'
 import type { ClusterRing } from '../coordination/ring.js'
 import type { Fleet, Node } from './fleet.js'
 import type { Totals } from './meter.js'
@@ -19,6 +20,8 @@ function read({ state }: Cluster, key: string): string | null {
 export class ReplicaTracker {
   readonly #writes: Writes
   readonly #rings = new WeakMap<Cluster, ClusterRing>()
+  /** The version of each of the user's keys on each member, unless it came with the member's initial state. */
+  readonly #versions = new WeakMap<Cluster, Map<string, string>>()
   #repair: { view: Repair; before: Totals; moved: Set<string> } | undefined
 
   constructor(writes: Writes) {
@@ -45,14 +48,15 @@ export class ReplicaTracker {
 
   /** Notes which keys differ. Call it just before the partition heals. */
   beginRepair(fleet: Fleet, before: Totals): void {
-    const differences = this.#rows(sidesOf(fleet)).filter(({ values: [a, b] }) => b !== undefined && a !== b)
+    const differences = this.#rows(sidesOf(fleet)).filter(({ differs }) => differs)
     const figures = { keysMoved: 0, keys: 0, repairBytes: 0, allBytes: 0, stateBytes: 0, durationMs: null }
     this.#repair = { view: { differences, ...figures }, before, moved: new Set() }
   }
 
-  /** Takes a key that has changed on a member other than its writer. */
-  observe(key: string): void {
-    if (this.#repair === undefined) return
+  /** Takes a change of a member's replica. */
+  observe(member: Cluster, { key, version }: { key: string; version: string }, isRemote: boolean): void {
+    if (this.#writes.has(key)) getOrMake(this.#versions, member, () => new Map()).set(key, version)
+    if (this.#repair === undefined || !isRemote) return
     const { view, moved } = this.#repair
     // A watcher can report a repaired key just after the roots have become equal.
     const row = key.startsWith(SAMPLE.prefix) ? SAMPLE_ROW : key
@@ -79,10 +83,11 @@ export class ReplicaTracker {
   }
 
   #rows(sides: readonly Members[]): KeyRow[] {
-    const rows = [...[...this.#writes.keys()].sort(), SAMPLE_ROW].map((key) => ({
-      key,
-      values: sides.map(([{ cluster }]) => read(cluster, key)),
-    }))
+    const rows = [...[...this.#writes.keys()].sort(), SAMPLE_ROW].map((key) => {
+      const values = sides.map(([{ cluster }]) => read(cluster, key))
+      const versions = sides.flatMap(([{ cluster }]) => this.#versions.get(cluster)?.get(key) ?? [])
+      return { key, values, differs: new Set(values).size > 1 || new Set(versions).size > 1 }
+    })
     return rows.filter(({ values }) => values.some((value) => value !== null))
   }
 

@@ -67,11 +67,10 @@ function drawKeys({ keys, sides }: View['partition']): HTMLElement {
   if (keys.length === 0)
     return note('The replicas are empty. Write a key, or split the cluster and write on both sides.')
   const isSplit = sides.length > 1
-  const rows = keys.map(({ key, values }) => {
-    const verdict =
-      values[0] === values[1]
-        ? html('span', { class: 'absent' }, 'same')
-        : html('b', { class: 'differs' }, 'differs')
+  const rows = keys.map(({ key, values, differs }) => {
+    const verdict = differs
+      ? html('b', { class: 'differs' }, values[0] === values[1] ? 'version differs' : 'differs')
+      : html('span', { class: 'absent' }, 'same')
     return [value(key), ...values.map((text) => value(text)), ...(isSplit ? [verdict] : [])]
   })
   return table(
