@@ -300,8 +300,6 @@ test('a client that never reads its replay keeps the rooms of that unannounced c
 
 for (const code of ['BUSY', 'RESPONDER', 'CODEC', 'VALUE', 'UNKNOWN_MEMBER'] as const) {
   for (const isHandedOver of [false, true]) {
-    // The exit of a server changes no handover.
-    if (isHandedOver && code === 'UNKNOWN_MEMBER') continue
     const what = isHandedOver ? 'a handed-over session' : 'a session that was passed on'
     test(`${what} is not used if its next server fails with ${code}`, async (t) => {
       const { tc, start } = await fleet(t, 3)
@@ -328,6 +326,22 @@ test('a session that the application has ended on another server is not recovere
   user.remote.disconnect()
   await until(() => !user.socket.connected)
   t.false(await user.move(a))
+})
+
+test('a client gets a new offset if a second server announces the same restore', async (t) => {
+  const { tc, start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  const space = (tc.clusters[0] as Cluster).namespace('socket.io', { codec: values })
+  const announced = new Promise((resolve) => space.subscribe('restored', resolve))
+  let events = 0
+  user.socket.on('hearsay:offset', () => events++)
+  t.true(await user.move(b))
+  const restores = await announced
+  await user.received()
+  t.is(events, 0)
+  space.broadcast('restored', restores)
+  await until(() => events === 1)
 })
 
 test('a search continues if the first server to report a session has dropped its copy', async (t) => {
@@ -382,16 +396,15 @@ test.serial('clients share an offset event, but no client gets the same one twic
   const [{ now }, frozen] = [performance, performance.now()]
   t.teardown(() => Object.assign(performance, { now }))
   performance.now = () => frozen
-  const lost = { uid: 'lost', member: 'lost', startedAt: 0, discoveredAt: 0 }
   await a.close()
   await untilCount(2, b, c)
-  recoveryOf(b).recordFailure(lost, 0)
+  recoveryOf(b).recordFailure('lost', 0)
   for (const user of users) t.true(await user.move(b))
   t.deepEqual([offsets.length, new Set(offsets).size], [5, 1])
   t.true(await first.move(c))
   await c.close()
   await untilCount(1, b)
-  recoveryOf(b).recordFailure(lost, 0)
+  recoveryOf(b).recordFailure('lost', 0)
   t.true(await first.move(b))
   t.deepEqual([offsets.length, new Set(offsets).size], [6, 2])
 })

@@ -20,6 +20,7 @@ const FAULTS: Readonly<Record<string, readonly Trouble[]>> = {
   partitions: ['partition'],
   'deployments during partitions': ['deploy', 'partition'],
   'quiet clients beside silent servers': ['quiet', 'deploy', 'partition', 'pause'],
+  'quiet clients and crashes': ['quiet', 'deploy', 'crash'],
   'requests that fail': ['deploy', 'busy'],
   'a full log': ['deploy', 'evict'],
   'all of it': ['deploy', 'script', 'crash', 'pause', 'block', 'partition'],
@@ -76,7 +77,7 @@ test.serial('the checker notices stale rooms', async (t) => {
     await isNoticed(
       CopyCheck.prototype,
       { run: async () => 'unused' },
-      ['deploy', 'partition'],
+      ['quiet', 'deploy', 'partition'],
       reports('stale'),
     ),
   )

@@ -9,8 +9,18 @@ const { createAdapter } = await import('../../ts/integrations/socket-io.js')
 const { EventLoopPacer } = await import('../../ts/integrations/socket-io/turns.js')
 
 /** With `quiet`, clients keep their offsets, so only the rules for sessions tell a stale copy from the latest. */
-export type Trouble = 'quiet' | 'deploy' | 'script' | 'crash' | 'pause' | 'block' | 'partition' | 'busy' | 'evict'
+export type Trouble =
+  | 'quiet'
+  | 'deploy'
+  | 'script'
+  | 'crash'
+  | 'pause'
+  | 'block'
+  | 'partition'
+  | 'busy'
+  | 'evict'
 
+const FAULTS: readonly Trouble[] = ['crash', 'pause', 'block', 'partition']
 const KEEP_MS = 15_000
 const CLIENTS = 10
 const ROOMS = ['busy', 'slow', 'a', 'b', 'c']
@@ -182,7 +192,8 @@ class Client {
   greet(socket: Socket, session: Session): void {
     if (!socket.recovered && (socket.handshake.auth.offset === undefined || this.#dice.chance(0.5)))
       socket.emit('welcome')
-    if (!socket.recovered || (this.#dice.chance(0.1) && this.mayChange)) this.changeRooms(socket, session)
+    if (!socket.recovered || (this.#dice.chance(this.#world.isQuiet ? 0.8 : 0.1) && this.mayChange))
+      this.changeRooms(socket, session)
   }
 
   read(text: string, connection: Connection): void {
@@ -369,6 +380,8 @@ export class World extends Network {
     else if (!ROOMS.every(isRight) || socket.data.changes !== session.roomChanges.length)
       this.verdict.wrong.push(`stale: ${where}`)
     client.greet(socket, session)
+    // A fault strikes before the announcement of this restore has arrived.
+    if (this.isQuiet && socket.recovered && !connection.isBroken && this.chance(0.2)) this.#inject(server)
   }
 
   async play(ms: number): Promise<Verdict> {
@@ -395,11 +408,7 @@ export class World extends Network {
     const busyMs = this.isQuiet ? 20_000 : this.#dice.choose([200, 1_000, 10_000])
     this.#repeat(busyMs, () => this.#emit('busy', this.#dice.chance(0.02) ? 40 : 1))
     this.#repeat(5 * busyMs, () => this.#emit(this.#dice.choose([EVERYONE, 'slow', ...ROOMS]), 1))
-    const faults = this.troubles.filter((trouble) =>
-      ['crash', 'pause', 'block', 'partition'].includes(trouble),
-    )
-    if (faults.length > 0)
-      this.#repeat(this.isQuiet ? 2_000 : 6_000, () => this.faults === 0 && this.#inject(this.#dice.choose(faults)))
+    this.#repeat(this.isQuiet ? 3_000 : 6_000, () => this.#inject(this.#dice.choose(this.#open())))
     if (this.troubles.includes('deploy'))
       this.#repeat(this.#dice.choose([1_500, 5_000]), () => this.#deploy())
     if (this.troubles.includes('script')) this.#repeat(8_000, () => this.#runScript())
@@ -457,10 +466,12 @@ export class World extends Network {
     } else if (open.length < 5) this.#start()
   }
 
-  #inject(fault: Trouble): void {
-    const server = this.#dice.choose(this.#open())
+  /** Starts a fault, unless one lasts. */
+  #inject(server: ChatServer | undefined): void {
+    if (this.faults > 0 || this.isCalm) return
+    const fault = this.#dice.choose(this.troubles.filter((trouble) => FAULTS.includes(trouble)))
     const ms = fault === 'crash' ? 1_000 : this.#dice.upTo(this.#dice.choose([1_500, 5_000, 12_000]))
-    if (server?.state !== 'running') return
+    if (fault === undefined || server?.state !== 'running' || server.isClosing) return
     this.log?.(`${fault} of ${server.name} for ${ms.toFixed(0)}`)
     this.faults++
     this.outside(ms + 1_000, () => this.faults--)

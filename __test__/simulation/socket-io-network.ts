@@ -191,7 +191,8 @@ export class Host {
     network.outside(ms, () => {
       if (this.isStopped) return
       this.state = 'running'
-      for (const attempt of this.#deferred.splice(0)) network.outside(0, attempt)
+      for (const [index, attempt] of this.#deferred.splice(0).entries())
+        network.outside(index * 1e-4, attempt)
       network.detect(this)
     })
   }

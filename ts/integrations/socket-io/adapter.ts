@@ -406,20 +406,21 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   #recordStatus(uid: string, server: RemoteServer, status: ServerStatus | undefined): void {
     if (this.recovery === undefined || this.isClosed || status === undefined) return
-    const discoveredAt = performance.now()
     const [number, ageMs, uptimeMs, hasHistory] = status
     this.recovery.log.recordSent([uid, number, ageMs])
     // The server of an unknown member cannot supply a history, and is announced again when that member joins.
     if (uptimeMs === undefined || !this.#servers.running.has(uid)) return
-    server.recovery ??= { startedAt: discoveredAt - uptimeMs, discoveredAt }
+    server.recovery ??= { startedAt: performance.now() - uptimeMs }
     if (hasHistory) this.recovery.copyHistory(() => this.#outbox.join())
   }
 
   recordFailure(failed: string, unreachableAt: number | undefined): void {
-    for (const [uid, { instanceId, from, recovery }] of this.#servers.running) {
-      if (instanceId === failed && recovery)
-        this.recovery?.recordFailure({ uid, member: from, ...recovery }, unreachableAt)
-    }
+    for (const { uid } of this.#servers.recoveryPeers(failed))
+      this.recovery?.recordFailure(uid, unreachableAt)
+  }
+
+  recordDeparture(left: string): void {
+    for (const { uid } of this.#servers.recoveryPeers(left)) this.recovery?.recordDeparture(uid)
   }
 
   startJoinGrace(): void {

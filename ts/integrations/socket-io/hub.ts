@@ -90,6 +90,7 @@ export class Hub {
     this.members.forget(name)
     for (const adapter of this.adapters.all()) {
       if (isDead) adapter.recordFailure(id, unreachableAt)
+      else adapter.recordDeparture(id)
       adapter.removeServers((instanceId) => instanceId === id)
     }
   }

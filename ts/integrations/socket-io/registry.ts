@@ -20,6 +20,8 @@ export interface HubAdapter {
   startJoinGrace(): void
   /** Called before the servers of a failed process are removed. It has no `unreachableAt` if it exited. */
   recordFailure(instanceId: string, unreachableAt: number | undefined): void
+  /** Called before the servers of a process that has left are removed. */
+  recordDeparture(instanceId: string): void
   /** Opens a dynamic namespace on this adapter's server. Resolves with whether it now has that namespace's history. */
   adopt(namespace: string): Promise<boolean>
   /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */

@@ -30,7 +30,7 @@ export interface RemoteServer {
   /** Whether its member is being queried whether the server still exists. */
   isVerifying: boolean
   /** Present if the server has announced itself, and may use connection state recovery. */
-  recovery?: Pick<RecoveryPeer, 'startedAt' | 'discoveredAt'>
+  recovery?: Pick<RecoveryPeer, 'startedAt'>
 }
 
 /** The other servers of a namespace, by their uid. */
@@ -50,11 +50,11 @@ export class RemoteServers {
     return this.#running
   }
 
-  /** Lists the servers that use connection state recovery. */
-  recoveryPeers(): RecoveryPeer[] {
+  /** Lists the servers that use connection state recovery, or only those of one process. */
+  recoveryPeers(of?: string): RecoveryPeer[] {
     const peers: RecoveryPeer[] = []
-    for (const [uid, { from, recovery }] of this.#running)
-      if (recovery) peers.push({ uid, member: from, ...recovery })
+    for (const [uid, { from, instanceId, recovery }] of this.#running)
+      if (recovery && (of === undefined || of === instanceId)) peers.push({ uid, member: from, ...recovery })
     return peers
   }
 

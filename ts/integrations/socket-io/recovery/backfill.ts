@@ -88,9 +88,7 @@ export class Backfill {
   /** Resolves with whether the replay lacks no more packets. */
   async #copyLacking(collect: () => Replay | undefined): Promise<boolean> {
     let lacking = collect()?.lacking ?? []
-    const senders = new Map(lacking)
-    const sources = this.#sources().sort((a, b) => Number(senders.has(b.uid)) - Number(senders.has(a.uid)))
-    for (const peer of sources.slice(0, SOURCES_MAX)) {
+    for (const peer of this.#sources().slice(0, SOURCES_MAX)) {
       await this.#peers.requestCopies(peer, lacking)
       lacking = collect()?.lacking ?? []
       if (lacking.length === 0) return true

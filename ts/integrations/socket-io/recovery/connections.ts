@@ -1,7 +1,7 @@
 import { BoundedMap } from '../../../common/bounded.js'
 import type { PacketLog, Replay } from './packet-log.js'
 import { Trail } from './trail.js'
-import { ID_LENGTH_MAX, type PacketNumbers } from './wire.js'
+import { type DisconnectedSession, ID_LENGTH_MAX } from './wire.js'
 
 /** Maximum number of senders for which a recovered client can be ahead of this server. */
 const SENDERS_MAX = 10_000
@@ -17,11 +17,19 @@ export interface ServerSocket {
   _onclose(reason: string): void
 }
 
+interface Connection {
+  socket: ServerSocket
+  trail: Trail
+  /** The version of the session that it has restored, and how many servers have announced that. */
+  version: string | undefined
+  announcements: number
+}
+
 /** Records which packets are written to each connected client. */
 export class Connections {
   readonly #log: PacketLog
   readonly #rooms: Map<string, Set<string>>
-  readonly #byId = new Map<string, { socket: ServerSocket; trail: Trail }>()
+  readonly #byId = new Map<string, Connection>()
   readonly #byPid = new Map<string, ServerSocket>()
   /** By sender: the highest number in any trail's `ahead`. */
   readonly #ahead = new BoundedMap<string, number>(SENDERS_MAX)
@@ -40,11 +48,11 @@ export class Connections {
     return this.#byPid.has(pid)
   }
 
-  /** Adds a client. A recovered one has been sent `replay`, and `latest` names the recently active senders. */
-  add(socket: ServerSocket, replay?: Replay, latest: PacketNumbers = []): void {
+  /** Adds a client. A recovered one has been sent `replay`, for the session `restored`. */
+  add(socket: ServerSocket, replay?: Replay, restored?: DisconnectedSession): void {
     const { offset } = socket.handshake.auth
     const start = typeof offset === 'string' && offset.length <= ID_LENGTH_MAX ? offset : undefined
-    const active = new Map(latest)
+    const active = new Map(restored?.latest)
     // Omit the senders that closed long ago, or each deployment would add to every session.
     const ahead = [...(replay?.covered ?? [])].filter(
       ([server, number]) =>
@@ -56,7 +64,7 @@ export class Connections {
     const trail = new Trail(this.#log, start, replayed, ahead.length > 0 ? new Map(ahead) : undefined)
     this.#log.hasHadClients = true
     if (replay !== undefined) this.#log.hasHadRecoveredClients = true
-    this.#byId.set(socket.id, { socket, trail })
+    this.#byId.set(socket.id, { socket, trail, version: restored?.version, announcements: 0 })
     this.#byPid.set(socket.pid, socket)
   }
 
@@ -74,6 +82,14 @@ export class Connections {
     // `_onclose` makes Socket.IO save the session immediately, without waiting for the transport to close.
     socket?._onclose('transport close')
     socket?.conn.close(true)
+  }
+
+  /** Counts an announced restore. Returns the ID of a socket whose version a second server has restored too. */
+  countAnnouncement(pid: string, version: string): string | undefined {
+    const connection = this.#byId.get(this.#byPid.get(pid)?.id ?? '')
+    return connection?.version === version && ++connection.announcements > 1
+      ? connection.socket.id
+      : undefined
   }
 
   /** Closes the recovered clients that lack a sender's packets up to `number`, so that they recover again. */

@@ -19,18 +19,20 @@ export class CopyCheck {
 
   /** Resolves with `unconfirmed` if it has skipped a server. Rejects if a server that it needs does not answer. */
   async run(): Promise<'restored' | 'unused' | 'unconfirmed'> {
-    const { holder, outcome } = await this.#peers.pollRestored(
-      this.#copy.session.version,
-      (member, silence) => this.#maySkip(member, silence),
+    const { holder, outcome } = await this.#peers.pollRestored(this.#copy.session.version, (_, silence) =>
+      this.#maySkip(silence),
     )
     if (holder !== undefined) return 'restored'
-    if (outcome === 'failed') throw new Error('a server that may have restored the session did not answer')
+    if (outcome === 'failed' || (this.#peers.hasVanished && !this.#rulesOutRestore))
+      throw new Error('a server that may have restored the session did not answer')
     return outcome === 'skipped' ? 'unconfirmed' : 'unused'
   }
 
-  #maySkip(member: string, { unresponsiveMs, overdueMs }: Silence): boolean {
-    const wasSilentAtHandover = unresponsiveMs > performance.now() - this.#copy.at
-    return wasSilentAtHandover || (this.#hasWaitedEnough(overdueMs) && this.#rulesOutRestore(member))
+  #maySkip({ unresponsiveMs, overdueMs }: Silence): boolean {
+    const { at, session } = this.#copy
+    // A server that was silent by then has no copy, but it may be the one that had requested the session.
+    const hasNoCopy = unresponsiveMs > performance.now() - at && !session.wasRequested
+    return hasNoCopy || (this.#hasWaitedEnough(overdueMs) && this.#rulesOutRestore)
   }
 
   /** A skip requires a new offset. The wait keeps `hearsay:offset` rare, so a missed packet makes it needless. */
@@ -42,10 +44,8 @@ export class CopyCheck {
     return this.#hasNewPacket
   }
 
-  /** A server that knew this one has either checked here before a restore, or changed the client's offset. */
-  #rulesOutRestore(member: string): boolean {
-    const { at } = this.#copy
-    const wasKnown = this.#peers.all().every((peer) => peer.member !== member || peer.discoveredAt < at)
-    return wasKnown && !this.#store.hasHandedOver && this.#store.isUntouched(this.#copy)
+  /** A server that restores a copy either checks here first, or changes the client's offset. */
+  get #rulesOutRestore(): boolean {
+    return !this.#store.hasHandedOver && this.#store.isUntouched(this.#copy)
   }
 }

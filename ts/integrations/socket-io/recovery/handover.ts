@@ -24,6 +24,10 @@ export function createHandover(source: DeliveryOrder, sessions: SavedSession[]):
   }
 }
 
+/** Omits the sessions that another server may have restored, for a receiver that cannot ask that server. */
+export const withoutRequested = (sessions: SavedSession[]): SavedSession[] =>
+  sessions.filter(({ wasRequested }) => !wasRequested)
+
 /** Builds a later message of a handover. Its `first` lies beyond the log, and is never 0, which marks it as such. */
 export function continuationOf(whole: SessionHandover, sessions: SavedSession[]): SessionHandover {
   return { ...whole, sessions, peers: [], heard: [], order: [], first: whole.first + whole.order.length + 1 }

@@ -1,7 +1,7 @@
 import { BoundedMap } from '../../../common/bounded.js'
 import { attempt } from '../../../common/errors.js'
 import { getOrMake } from '../../../common/maps.js'
-import { classifyFailure, isAbsent } from '../../../common/peer-failure.js'
+import { classifyFailure } from '../../../common/peer-failure.js'
 import type { LimitReached } from '../../../common/reached-limits.js'
 import type { RoundTrips } from '../../../common/round-trips.js'
 import { connectionless } from '../../../messages/connectionless.js'
@@ -136,9 +136,10 @@ export class RecoveryHub {
     try {
       return await this.inbound.request(member, topic, query, isStrings, options)
     } catch (error) {
-      // The server has closed or exited.
-      if (isAbsent(classifyFailure(error)) && this.#hub.members.unreachableAt(member) === undefined) return []
-      this.recordFallback(member)
+      const failure = classifyFailure(error)
+      if (failure === 'no-responder') return []
+      // The poll waits for the event of a member that is gone, which decides what its servers may have restored.
+      if (failure !== 'gone') this.recordFallback(member)
       return undefined
     }
   }

@@ -39,6 +39,10 @@ export class OffsetEvents {
     return this.#shared?.packet
   }
 
+  sendTo(id: string): void {
+    this.#host.emit(id, [OFFSET_EVENT])
+  }
+
   #canShareWith(pid: string): boolean {
     if (this.#shared === undefined) return false
     const { packet, pids } = this.#shared

@@ -51,7 +51,7 @@ export class Poller {
     this.#host = host
   }
 
-  /** Resolves when a member knows the ID, or when each has answered, has timed out or may be skipped. */
+  /** Resolves when a member knows the ID, or when each has answered, is gone, has failed or may be skipped. */
   poll(poll: Poll): Promise<PollResult> {
     const chars = poll.namespace.length + poll.id.length
     return new Promise((resolve) => this.#batcher.add({ ...poll, silent: new Set(), resolve }, chars))
@@ -67,8 +67,10 @@ export class Poller {
       const silenceOf = (member: string): Silence =>
         getOrMake(silences, member, () => this.#host.silenceOf(member, waitedMs))
       for (const poll of polls) {
-        const needed = [...poll.silent].filter((member) => !poll.maySkip(member, silenceOf(member)))
-        if (!needed.some((member) => awaited.has(member)))
+        const silent = poll.members().filter((member) => poll.silent.has(member))
+        const needed = silent.filter((member) => !poll.maySkip(member, silenceOf(member)))
+        if (silent.length === 0) finish(poll, 'answered')
+        else if (!needed.some((member) => awaited.has(member)))
           finish(poll, needed.length > 0 ? 'failed' : 'skipped')
       }
     }, CHECK_INTERVAL_MS)

@@ -21,7 +21,7 @@ export function followSockets(namespace: SocketLifecycle, recovery: Recovery): v
       if (socket.recovered) nextTick(() => recovery.finishAttempt(socket.id))
     })
   namespace._remove = (socket) => {
-    recovery.disconnect(socket)
+    recovery.connections.delete(socket)
     _remove.call(namespace, socket)
   }
 }
