@@ -116,6 +116,23 @@ test('eventTarget() supports once, signal and listener objects', async (t) => {
   t.deepEqual(reader, ['object 1', 'once', 'object 2'])
 })
 
+test('an event target calls no listener after its removal, also during a dispatch', async (t) => {
+  await using tc = await createTestCluster(1)
+  const calls: string[] = []
+  const target = eventTarget(tc.clusters[0] as Cluster)
+  const removed = (): void => void calls.push('removed')
+  const first = (): void => {
+    calls.push('first')
+    target.removeEventListener('t', removed)
+    target.dispatchEvent({ type: 't', detail: 2 })
+  }
+  target.addEventListener('t', first, { once: true })
+  target.addEventListener('t', () => calls.push('once'), { once: true })
+  target.addEventListener('t', removed)
+  target.dispatchEvent({ type: 't', detail: 1 })
+  t.deepEqual(calls, ['first', 'once'])
+})
+
 test.serial('a client resumes after its last event, on any server, once and in order', async (t) => {
   await using tc = await createTestCluster(4)
   const servers = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster))

@@ -68,6 +68,8 @@ export function eventTarget(cluster: ClusterSource, options: TargetOptions = {})
       if (listener === null || listeners.has(listener) || signal?.aborted) return
       const stop = (): void => remove(type, listener)
       const receive = (detail: unknown): void => {
+        // An earlier listener may have removed this one since the event was dispatched.
+        if (listeners.get(listener) !== end) return
         if (once) stop()
         const event = new CustomEvent(type, { detail })
         if (typeof listener === 'function') listener(event)
