@@ -5,7 +5,8 @@ import * as hocuspocus from '@hocuspocus/server'
 import { NestFactory } from '@nestjs/core'
 import test from 'ava'
 import Fastify from 'fastify'
-import { cache, nextUseCacheHandler } from '../../ts/cache/index.js'
+import Keyv6 from 'keyv6'
+import { cache, KeyvStore, nextUseCacheHandler } from '../../ts/cache/index.js'
 import { SharedTags } from '../../ts/cache/next/tags.js'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
@@ -26,6 +27,9 @@ const FOREVER = Number.POSITIVE_INFINITY
 /** Enough keys that each of two servers owns some. */
 const KEYS = [...'abcdefgh']
 
+const warnings: string[] = []
+process.removeAllListeners('warning').on('warning', ({ message }) => warnings.push(message))
+
 let tc: TestCluster
 let cluster: Cluster
 test.before(async () => {
@@ -40,7 +44,7 @@ const optionError = (name: string) => ({
 })
 
 test('each integration accepts numeric strings, and rejects other values when it is created', (t) => {
-  const limiter = ['timeoutMs', 'keysMax']
+  const limiter = ['timeoutMs']
   const integrations: [create: (options: never) => unknown, names: string[]][] = [
     [(options) => new HearsayStore(cluster, options), limiter],
     [(options) => fastifyStore(cluster, options), limiter],
@@ -52,8 +56,6 @@ test('each integration accepts numeric strings, and rejects other values when it
     [(options) => new HearsayStore(cluster).init(options), ['windowMs']],
     [(options) => new HearsayDocuments(() => cluster, hocuspocus, options), ['timeoutMs']],
     [(options) => new HearsayPersistence(cluster, options), ['keepMs']],
-    [(options) => new HearsayEvents(cluster, options), ['keepMs', 'keepBytesMax']],
-    [(options) => new HearsayServer(cluster, options), ['gracePeriod']],
     [(options) => new HearsayClient(cluster, options), ['timeoutMs']],
     [(options) => HearsayModule.forRoot({}, options), ['delayMs', 'timeoutMs']],
     [(options) => runCoordinator(cluster, options), ['minMembers', 'timeoutMs']],
@@ -66,6 +68,27 @@ test('each integration accepts numeric strings, and rejects other values when it
         t.throws(() => create({ [name]: value } as never), optionError(name))
     }
   }
+})
+
+test('an invalid size or duration that no feature depends on gets its default, with a warning', async (t) => {
+  for (const value of [Number.NaN, '', '16mb', -1, false] as never[]) {
+    new HearsayStore(cluster, { keysMax: value })
+    new HearsayEvents(cluster, { keepMs: value, keepBytesMax: value })
+    new HearsayServer(cluster, { gracePeriod: value })
+  }
+  const defaults = { keysMax: 100_000, keepMs: 60_000, keepBytesMax: 64_000_000, gracePeriod: 10_000 }
+  for (const [name, fallback] of Object.entries(defaults)) {
+    const text = `${name} must be a number >= 0, got NaN; using the default of ${fallback}`
+    await t.notThrowsAsync(until(() => warnings.includes(text)))
+  }
+})
+
+test('a NestJS throttler whose limit is not set allows every request, as with its own storage', async (t) => {
+  const storage = new HearsayThrottlerStorage(cluster)
+  for (const unset of [undefined, Number.NaN] as never[])
+    for (const ttl of [60_000, unset])
+      t.like(await storage.increment('a', ttl, unset, ttl, 'default'), { isBlocked: false })
+  await until(() => warnings.some((text) => text.endsWith("so the throttler 'default' allows every request")))
 })
 
 test('limiters with a window from the environment, or without an end, count on all servers', async (t) => {
@@ -91,7 +114,6 @@ test('a limiter with an invalid window fails, instead of allowing every request'
   await t.throwsAsync(store.increment('a'), optionError('windowMs'))
   const storage = new HearsayThrottlerStorage(cluster)
   await t.throwsAsync(storage.increment('a', Number.NaN, 1, 0, 'default'), optionError('ttl'))
-  await t.throwsAsync(storage.increment('a', 1, Number.NaN, 0, 'default'), optionError('limit'))
   const options = { timeWindow: 'a while', store: fastifyStore(cluster) }
   await t.throwsAsync(
     async () => await Fastify().register(fastifyRateLimit, options),
@@ -116,6 +138,16 @@ test('a NestJS application whose delay is a string shuts down', async (t) => {
   const app = await NestFactory.createApplicationContext(module, { logger: false })
   t.teardown(() => app.close())
   await t.notThrowsAsync(app.get('hearsay leaving').beforeApplicationShutdown('SIGTERM'))
+})
+
+test('a store that keyv 6 uses still takes a TTL from other callers', async (t) => {
+  await using alone = await createPatientCluster(1)
+  const store = new KeyvStore(cache(alone.clusters[0] as Cluster, 'keyv'))
+  await new Keyv6({ store: store as never }).set('a', 1, 3_600_000)
+  await store.set('b', 'kept', 3_600_000)
+  t.is(await store.get('b'), 'kept')
+  await store.set('b', 'expired', Date.now() - 1)
+  t.is(await store.get('b'), undefined)
 })
 
 test("a 'use cache' entry and a tag can expire at Infinity", async (t) => {

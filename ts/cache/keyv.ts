@@ -7,6 +7,8 @@ import type { Cache } from './types.js'
 
 /** TTL for values that are stored without one: a year, which in practice means until eviction. */
 const DEFAULT_TTL_MS = 31_536_000_000
+/** A smaller number of milliseconds is a TTL, because as an expiry time it would be before 1974. */
+const EXPIRY_TIME_MIN = 1e11
 /** Stands for the empty key, which a cache rejects. It has the form of a hashed key. */
 const EMPTY_KEY = `#${'0'.repeat(43)}`
 
@@ -187,7 +189,7 @@ export class KeyvStore extends EventEmitter {
   /** keyv passes on whatever the application has set. With its memory store, `NaN` never expires. */
   #ttlMsOf(time: unknown): number {
     const ms = Number(time ?? Number.NaN)
-    if (this.#isKeyv6 && !Number.isNaN(ms)) return ms - applicationEpochMs()
+    if (this.#isKeyv6 && ms > EXPIRY_TIME_MIN) return ms - applicationEpochMs()
     return ms || DEFAULT_TTL_MS
   }
 

@@ -24,7 +24,7 @@ import { limitReporterOf } from '../internals.js'
 import type { AnyOptions } from '../messages/balancer.js'
 import type { RespondOptions } from '../messages/responders.js'
 import { type Channel, channelOn } from './common/channel.js'
-import { hostNumber, optionalTimeoutMs } from './common/host-number.js'
+import { numberOrDefault, optionalTimeoutMs } from './common/host-number.js'
 import { topicOf } from './common/topic.js'
 import { CANCEL_TOPIC, NEXT_TOPIC, streamRouterOf } from './nestjs/streams.js'
 
@@ -185,9 +185,9 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   /** Creates a server that works until `close`, or until the member stops. */
   constructor(cluster: ClusterSource, options: ServerOptions = {}) {
     super()
-    const { name = 'nestjs', gracePeriod = 10_000, ...rest } = notPromise(options)
+    const { name = 'nestjs', gracePeriod, ...rest } = notPromise(options)
     this.#channel = channelOn(cluster, name)
-    this.#gracePeriod = hostNumber(gracePeriod, 'gracePeriod')
+    this.#gracePeriod = numberOrDefault(gracePeriod, 'gracePeriod', 10_000)
     this.#options = rest
   }
 

@@ -1,4 +1,5 @@
-import { wrong } from '../../common/check.js'
+import { warnOnce, wrong } from '../../common/check.js'
+import { messageOf } from '../../common/errors.js'
 import { DELAY_MAX_MS } from '../../common/timers.js'
 
 /**
@@ -16,6 +17,19 @@ export function hostNumber(
   const converted = typeof value === 'string' && value.trim() !== '' ? Number(value) : value
   if (typeof converted === 'number' && converted >= min) return Math.min(converted, max)
   throw wrong(name, min === Number.NEGATIVE_INFINITY ? 'a number' : `a number >= ${min}`, value)
+}
+
+/**
+ * Like {@link hostNumber}, for an option with a default. An invalid value, such as the `NaN` of an unset variable,
+ * gets the default and a warning, because an error would break programs that already run with it.
+ */
+export function numberOrDefault(value: unknown, name: string, fallback: number, max?: number): number {
+  try {
+    return hostNumber(value ?? fallback, name, max === undefined ? {} : { max })
+  } catch (error) {
+    warnOnce(`option ${name}`, () => `${messageOf(error)}; using the default of ${fallback}`)
+    return fallback
+  }
 }
 
 /**

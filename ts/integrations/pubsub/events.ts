@@ -1,7 +1,7 @@
 import type { ClusterSource } from '../../any-cluster.js'
 import { notPromise } from '../../common/check.js'
 import { FirstUse } from '../../first-use.js'
-import { hostNumber } from '../common/host-number.js'
+import { numberOrDefault } from '../common/host-number.js'
 import { type EventLog, eventLogOf } from './event-log.js'
 
 /** Options of {@link HearsayEvents}. */
@@ -46,15 +46,11 @@ export interface SubscribeOptions {
 export class HearsayEvents<Events extends object = Record<string, unknown>> {
   readonly #log: FirstUse<EventLog>
 
-  /**
-   * Creates an instance that works until the member stops.
-   *
-   * @throws `ERR_HEARSAY_OPTION`.
-   */
+  /** Creates an instance that works until the member stops. */
   constructor(cluster: ClusterSource, options: EventsOptions = {}) {
     const { name = 'events' } = notPromise(options)
-    const keepMs = hostNumber(options.keepMs ?? 60_000, 'keepMs')
-    const keepBytesMax = hostNumber(options.keepBytesMax ?? 64_000_000, 'keepBytesMax')
+    const keepMs = numberOrDefault(options.keepMs, 'keepMs', 60_000)
+    const keepBytesMax = numberOrDefault(options.keepBytesMax, 'keepBytesMax', 64_000_000)
     this.#log = new FirstUse(cluster, (started) => {
       const log = eventLogOf(started, name)
       log.keep(keepMs, keepBytesMax)

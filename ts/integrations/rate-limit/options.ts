@@ -1,5 +1,5 @@
 import { notPromise } from '../../common/check.js'
-import { hostNumber, optionalTimeoutMs } from '../common/host-number.js'
+import { hostNumber, numberOrDefault, optionalTimeoutMs } from '../common/host-number.js'
 
 /** Options of the rate limit stores. */
 export interface RateLimitOptions {
@@ -24,7 +24,7 @@ export interface RateLimitOptions {
 /** A thousand years. The end of a longer window might not be a valid date. */
 const WINDOW_MAX_MS = 31_536_000_000_000
 
-/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an invalid number. */
+/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an invalid `timeoutMs`. */
 export function checkOptions(options: RateLimitOptions): {
   prefix: string
   timeoutMs: number | undefined
@@ -34,7 +34,7 @@ export function checkOptions(options: RateLimitOptions): {
   return {
     prefix,
     timeoutMs: optionalTimeoutMs(timeoutMs, 'timeoutMs'),
-    keysMax: hostNumber(keysMax ?? 100_000, 'keysMax'),
+    keysMax: numberOrDefault(keysMax, 'keysMax', 100_000),
   }
 }
 

@@ -1,6 +1,6 @@
 import type { ClusterSource } from '../../any-cluster.js'
+import { show, warnOnce } from '../../common/check.js'
 import { checkVersion } from '../../common/supported.js'
-import { hostNumber } from '../common/host-number.js'
 import { type Counting, countingOn } from './counters.js'
 import { checkOptions, limitOf, type RateLimitOptions, windowMsOf } from './options.js'
 
@@ -48,7 +48,7 @@ export class HearsayThrottlerStorage {
   /**
    * Counts a request. `ttl` and `blockDuration` are milliseconds.
    *
-   * @throws `ERR_HEARSAY_OPTION` if `ttl` or `limit` is not numeric.
+   * @throws `ERR_HEARSAY_OPTION` if `limit` is numeric and `ttl` is not.
    */
   async increment(
     key: string,
@@ -57,7 +57,13 @@ export class HearsayThrottlerStorage {
     blockDuration: number,
     throttlerName: string,
   ): Promise<ThrottlerRecord> {
-    const max = limitOf(hostNumber(limit, 'limit', { min: Number.NEGATIVE_INFINITY }))
+    // NestJS's own storage limits nothing if the limit is not set, and then `ttl` is often missing too.
+    if (Number.isNaN(Number(limit))) {
+      const result = `so the throttler ${show(throttlerName)} allows every request`
+      warnOnce(result, () => `limit must be a number, got ${show(limit)}, ${result}`)
+      return { totalHits: 1, timeToExpire: 0, isBlocked: false, timeToBlockExpire: 0 }
+    }
+    const max = limitOf(limit)
     const windowMs = windowMsOf(ttl, 'ttl')
     const blockMs = blockDuration > 0 ? windowMsOf(blockDuration, 'blockDuration') : 0
     const { hits, leftMs } = await this.#counters.count(

@@ -1,5 +1,5 @@
 import { boolean, notPromise } from '../../common/check.js'
-import { hostNumber } from '../common/host-number.js'
+import { hostNumber, numberOrDefault } from '../common/host-number.js'
 
 /** Recovery waits for up to twice the timeout, which must fit in a timer. */
 const REQUESTS_TIMEOUT_MAX_MS = 1_000_000_000
@@ -53,17 +53,20 @@ export interface AdapterSettings {
   recoveryBytesMax: number
 }
 
-/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an invalid value. */
+/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an invalid `emitOnly`. */
 export function checkOptions(options: AdapterOptions): AdapterSettings {
   const { emitOnly, heartbeatTimeout, requestsTimeout, recoveryBytesMax } = notPromise(options)
   return {
     emitOnly: boolean(emitOnly ?? false, 'emitOnly'),
-    heartbeatTimeoutMs: hostNumber(heartbeatTimeout ?? 10_000, 'heartbeatTimeout'),
+    heartbeatTimeoutMs: numberOrDefault(heartbeatTimeout, 'heartbeatTimeout', 10_000),
     // The Redis adapter also uses its default for 0 and NaN.
-    requestsTimeoutMs: hostNumber(requestsTimeout || 5_000, 'requestsTimeout', {
-      max: REQUESTS_TIMEOUT_MAX_MS,
-    }),
-    recoveryBytesMax: hostNumber(recoveryBytesMax ?? 16_000_000, 'recoveryBytesMax'),
+    requestsTimeoutMs: numberOrDefault(
+      requestsTimeout || undefined,
+      'requestsTimeout',
+      5_000,
+      REQUESTS_TIMEOUT_MAX_MS,
+    ),
+    recoveryBytesMax: numberOrDefault(recoveryBytesMax, 'recoveryBytesMax', 16_000_000),
   }
 }
 
@@ -74,7 +77,8 @@ export interface StateRecoveryOptions {
 
 /** Returns how long recovery retains packets and sessions. Throws `ERR_HEARSAY_OPTION` for an invalid value. */
 export function keepMsOf({ maxDisconnectionDuration }: StateRecoveryOptions): number {
-  // Socket.IO applies its default only if the property is absent.
+  // Socket.IO applies its default only if the property is absent. It also recovers clients with `NaN`.
+  const given = Number.isNaN(maxDisconnectionDuration) ? undefined : maxDisconnectionDuration
   const name = 'connectionStateRecovery.maxDisconnectionDuration'
-  return hostNumber(maxDisconnectionDuration ?? 120_000, name, { max: KEEP_MAX_MS })
+  return hostNumber(given ?? 120_000, name, { max: KEEP_MAX_MS })
 }
