@@ -1,8 +1,6 @@
 //! What the founders of a new group could know about an earlier one. Both models excuse a second group only if that
 //! was nothing.
 
-use std::collections::BTreeSet;
-
 use hearsay_base::MemberId;
 use hearsay_locks::types::Term;
 
@@ -16,7 +14,7 @@ pub(crate) fn knew_running_voters<'a>(
     let has_running_voter = |term: &Term| term.voters.iter().any(|id| runs(*id));
     // After a crash of most voters, a disk looks the same as after a power failure of all.
     let is_no_power_failure = |term: &Term| {
-        term.is_quorum(&BTreeSet::new(), &runs)
+        2 * term.voters.iter().filter(|id| runs(**id)).count() >= term.voters.len()
             || has_running_voter(term) && term.voters.iter().any(|id| has_left(*id))
     };
     learned.max_by_key(|term| term.base).is_some_and(has_running_voter)

@@ -371,15 +371,16 @@ impl VotedTerms {
         (self.terms().map(|term| term.base).max().unwrap_or(0), self.current.base)
     }
 
-    /// Whether the voters that `may_run` could be granting locks without the others (`L31`). They need a quorum
-    /// for that, unless a voter `has_left`: its announcement may have let them revive the group.
+    /// Whether the voters that `may_run` could be granting locks without the others (`L31`). That is so if they are
+    /// at least half of a term, or if a voter `has_left`: its announcement may have let them revive the group.
     pub fn may_continue(
         &self,
         may_run: impl Fn(MemberId) -> bool,
         has_left: impl Fn(MemberId) -> bool,
     ) -> bool {
-        self.terms().any(|term| term.is_quorum(&BTreeSet::new(), &may_run))
-            || self.voters().any(has_left) && self.voters().any(&may_run)
+        let is_half =
+            |term: &Term| 2 * term.voters.iter().filter(|id| may_run(**id)).count() >= term.voters.len();
+        self.terms().any(is_half) || self.voters().any(has_left) && self.voters().any(&may_run)
     }
 }
 

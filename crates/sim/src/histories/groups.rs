@@ -85,7 +85,7 @@ impl Groups {
         });
         // After a crash of most voters, a disk looks the same as after a power failure of all.
         let is_no_power_failure = |term: &Term| {
-            term.is_quorum(&BTreeSet::new(), |id| runs(term, id))
+            2 * term.voters.iter().filter(|id| runs(term, **id)).count() >= term.voters.len()
                 || has_running_voter(term) && term.voters.iter().any(|id| self.left.contains(id))
         };
         known.max_by_key(|term| term.base).is_some_and(has_running_voter)

@@ -167,3 +167,16 @@ fn members_that_left_together_wait_for_the_third_through_any_number_of_restarts(
         assert!(!locks(&mut deployment, 0, 20) && locks(&mut deployment, 2, 20));
     }
 }
+
+/// The other voter is no quorum of the saved term, but one crash has let it continue alone.
+#[test]
+fn the_coordinator_of_two_voters_waits_for_the_other_after_a_crash() {
+    let mut deployment = cluster(3, Config::lan());
+    deployment.stop(2, true);
+    assert!(locks(&mut deployment, 0, 5));
+    deployment.stop(0, false);
+    assert!(locks(&mut deployment, 1, 20));
+    deployment.users.world.network.partition(|host| u32::from(host == 1));
+    [0, 2].into_iter().for_each(|host| deployment.start(host));
+    assert!(!locks(&mut deployment, 0, 30) && locks(&mut deployment, 1, 5));
+}
