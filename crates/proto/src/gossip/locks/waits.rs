@@ -3,7 +3,7 @@
 use hearsay_locks::LockWait;
 use hearsay_locks::types::{LockKey, Presence};
 
-use super::RECOVERY_ADVICE;
+use super::problems::RECOVERY_ADVICE;
 use crate::gossip::Gossip;
 use crate::time::Now;
 
