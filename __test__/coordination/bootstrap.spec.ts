@@ -1,12 +1,14 @@
 // Tests how the voter group is formed: by an operator, and after all members restart from disk.
+import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
+import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
-import { freePort } from '../support/ports.mjs'
+import { freeAddress, freePort } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
 const wait = { timeoutMs: 60_000 }
@@ -34,7 +36,7 @@ test('a cluster with manual bootstrap grants locks only after bootstrap-locks', 
  * Starts three members, runs updates and makes them leave in turn. Restarts the first two, and returns
  * `start` for the third.
  */
-async function withoutTheLastMember(t: ExecutionContext) {
+async function withoutTheLastMember(t: ExecutionContext, afterStop?: (address: string) => Promise<void>) {
   const directory = await mkdtemp(join(tmpdir(), 'hearsay-test-'))
   const started: Cluster[] = []
   t.teardown(async () => {
@@ -43,19 +45,22 @@ async function withoutTheLastMember(t: ExecutionContext) {
   })
   async function start(name: string, seed?: Cluster): Promise<Cluster> {
     const seeds = seed === undefined ? [] : [seed.self.address]
-    const cluster = await Cluster.start({ name, seeds, storage: { path: join(directory, name) }, logger: {} })
+    const [bind, storage] = [await freeAddress(), { path: join(directory, name) }]
+    const cluster = await Cluster.start({ name, seeds, bind, storage, logger: {} })
     started.push(cluster)
     return cluster
   }
   const first = await start('a')
   const all = [first, await start('b', first), await start('c', first)]
   const last = all[2] as Cluster
+  const { address } = last.self
   await Promise.all(all.map((cluster) => cluster.ready({ members: 3, ...wait })))
   for (const cluster of all) {
     await order(last)
     await order(last)
     await cluster.leave({ timeoutMs: 20_000 })
   }
+  await afterStop?.(address)
   const a = await start('a')
   const b = await start('b', a)
   await until(() => [a, b].every((cluster) => problem(cluster, 'updates-waiting')?.member === 'c'))
@@ -81,6 +86,20 @@ test('forceLeave ends the wait for a member whose directory is lost', async (t) 
   t.regex(recovery.warnings.join(), /hearsay force-leave c/)
   await a.forceLeave('c')
   t.is(await order(b), 5)
+})
+
+test('locks wait for the last voter while a process may run at its address', async (t) => {
+  await using server = createServer((socket) => socket.destroy())
+  const { a, b } = await withoutTheLastMember(t, async (address) => {
+    await once(server.listen(Number(address.split(':').at(-1)), '127.0.0.1'), 'listening')
+  })
+  const refusal = () => a.lock('key', () => 'granted', { timeoutMs: 1_000 }).catch(({ message }) => message)
+  for (let message = ''; !message.includes('behind a partition: c;'); message = await refusal())
+    t.not(message, 'granted')
+  await t.throwsAsync(a.lock('key', { timeoutMs: 7_000 }), { code: 'ERR_HEARSAY_NO_QUORUM' })
+  t.like(await a.recoverQuorum(), { status: 'preview', lost: [{ name: 'c' }] })
+  await b.forceLeave('c')
+  t.is(await a.lock('key', () => 'granted', wait), 'granted')
 })
 
 test('a lock that waits for seeds names the way out of a crash loop', async (t) => {
