@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hearsay_explore::forming::Fault::{
-    self, Heal, Kill, Leave, Misroute, NewKey, Partition, Pause, PowerOff, Start,
+    self, Heal, Kill, Leave, Misroute, NewKey, Partition, Pause, PowerOff, Start, Wipe,
 };
 use hearsay_explore::forming::SeedForm::{self, Addresses, Name, Unequal, VirtualIp};
 use hearsay_explore::forming::{Bounds, Deployment, Outcome, Step};
@@ -99,13 +99,17 @@ fn seeds_that_restart_in_a_partition_form_a_second_group_unless_they_expect_all_
 }
 
 #[test]
-fn a_sole_seed_that_restarts_from_disk_in_a_partition_forms_no_group_if_it_expects_members() {
+fn a_sole_seed_that_restarts_from_disk_in_a_partition_forms_no_group() {
     let steps =
         [Partition, Start].map(|fault| Step { fault, hosts: vec![0], delay: Duration::from_secs(32) });
     for expect in [1, 2] {
-        let outcome = one_fault(with_storage(Deployment { expect, ..one_seed() })).replay(&steps);
-        assert!(outcome.violations.is_empty(), "{outcome:#?}");
-        assert_eq!(outcome.documented_splits > 0, expect == 1);
+        let deployment = with_storage(Deployment { expect, ..one_seed() });
+        let outcome = one_fault(deployment).replay(&steps);
+        assert!(outcome.violations.is_empty() && outcome.documented_splits == 0, "{outcome:#?}");
+        // If it ignores its saved term, only `bootstrapExpect` stops it.
+        let outcome =
+            one_fault(Deployment { without: Some(LockRule::UnknownVoters), ..deployment }).replay(&steps);
+        assert_eq!(outcome.violations.is_empty(), expect == 2);
     }
 }
 
@@ -169,8 +173,14 @@ fn a_survivor_that_trusted_any_reboot_would_grant_beside_newer_voters() {
 
 #[test]
 fn a_last_voter_that_trusted_its_directory_would_grant_beside_the_other_seeds() {
-    let steps: [(Fault, &[usize], u64); 5] =
-        [(Leave, &[1, 2], 9), (Kill, &[0], 0), (Start, &[1, 2], 32), (Partition, &[0], 0), (Start, &[0], 32)];
+    let steps: [(Fault, &[usize], u64); 6] = [
+        (Leave, &[1, 2], 9),
+        (Kill, &[0], 0),
+        (Wipe, &[1, 2], 0),
+        (Start, &[1, 2], 32),
+        (Partition, &[0], 0),
+        (Start, &[0], 32),
+    ];
     for expect in [1, 2] {
         assert_needs_room_check(with_storage(Deployment { expect, ..Deployment::default() }), &steps);
     }

@@ -42,12 +42,14 @@ pub enum Fault {
     NewKey,
     /// Like `Start`, but the load balancer pins each process to itself, or DNS has no address for 30 s.
     Misroute,
+    /// Hosts without a process get empty disks. No search includes it, because the updates on them are lost.
+    Wipe,
     /// All partitions heal, and all paused processes resume.
     Heal,
 }
 
 impl Fault {
-    pub const ALL: [(Fault, &str); 9] = [
+    pub const ALL: [(Fault, &str); 10] = [
         (Fault::Kill, "kill"),
         (Fault::Leave, "leave"),
         (Fault::PowerOff, "power-off"),
@@ -56,6 +58,7 @@ impl Fault {
         (Fault::Start, "start"),
         (Fault::NewKey, "new-key"),
         (Fault::Misroute, "misroute"),
+        (Fault::Wipe, "wipe"),
         (Fault::Heal, "heal"),
     ];
 }
@@ -145,6 +148,7 @@ impl Cluster {
                 Fault::Leave => self.input(at, Process::leave),
                 Fault::Pause => host.paused_at = Some(self.now),
                 Fault::Partition => host.side = side,
+                Fault::Wipe => host.disk.iter_mut().for_each(|disk| *disk = Disk::default()),
                 Fault::Heal => self.resume(at),
                 Fault::Start | Fault::NewKey | Fault::Misroute => {
                     (host.has_new_key, host.is_misrouted) =

@@ -173,6 +173,7 @@ impl Bounds {
                 Fault::Partition => !set.contains(&0),
                 Fault::Start | Fault::NewKey => true,
                 Fault::Misroute => matches!(self.deployment.form, SeedForm::Name | SeedForm::VirtualIp),
+                Fault::Wipe => false,
                 Fault::Heal => set.len() == count && needs_heal(cluster),
             }
         };
