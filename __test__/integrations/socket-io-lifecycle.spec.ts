@@ -453,6 +453,35 @@ test('a server opens no namespace for another that a function parent may guard, 
   t.deepEqual([...far.io._nsps.keys()], ['/', '/open-1'])
 })
 
+test('a server opens no namespace for another until clients can reach it', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const offer = (name: string) =>
+    a.namespace('socket.io', { codec: values }).request(b.self.name, 'adopt', [name])
+  const http = createServer()
+  const io = new Server(http, { adapter: createAdapter(b, PATIENT), connectionStateRecovery: {} })
+  t.teardown(() => io.close().catch(() => {}))
+  const parent = io.of(/^\/team-/)
+  t.deepEqual(await offer('/team-1'), [])
+  parent.use((_, next) => next(new Error('denied')))
+
+  // As with @socket.io/sticky, the HTTP server never listens, and is handed its connections.
+  const balancer = createServer().on('upgrade', (...upgrade) => http.emit('upgrade', ...upgrade))
+  await once(balancer.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => balancer.close())
+  const url = `http://127.0.0.1:${(balancer.address() as AddressInfo).port}`
+  await client(t, url)
+  t.deepEqual(await offer('/team-1'), ['/team-1'])
+  await t.throwsAsync(
+    new Promise((resolve, reject) => {
+      const socket = connect(`${url}/team-1`, { transports: ['websocket'], forceNew: true })
+      t.teardown(() => socket.disconnect())
+      socket.on('connect', () => resolve(undefined)).on('connect_error', reject)
+    }),
+    { message: 'denied' },
+  )
+})
+
 test('an announcement from a member that is not known yet does not use up the copy of the history', async (t) => {
   await using tc = await createPatientCluster(1)
   const [a] = tc.clusters as [Cluster]

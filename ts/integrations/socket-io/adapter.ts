@@ -12,7 +12,7 @@ import { codeOf } from '../../common/errors.js'
 import { classifyFailure } from '../../common/peer-failure.js'
 import { after, performance, queueMicrotask, sleep } from '../../common/timers.js'
 import type { FirstUse } from '../../first-use.js'
-import { matchesRegExpParent } from './adoption.js'
+import { isServing, matchesRegExpParent } from './adoption.js'
 import { Channel } from './channel.js'
 import { type ClosableIo, closeAdapterWithServer } from './closing.js'
 import type { Hub } from './hub.js'
@@ -240,7 +240,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   async adopt(name: string): Promise<boolean> {
-    if (!matchesRegExpParent(this.nsp.server, name)) return false
+    if (!isServing(this.nsp.server) || !matchesRegExpParent(this.nsp.server, name)) return false
     const { adapter } = this.nsp.server.of(name)
     if (!(adapter instanceof HearsayAdapter)) return false
     await adapter.#outbox.join()

@@ -34,6 +34,19 @@ export function matchesRegExpParent(server: ParentNamespaces, name: string): boo
   return false
 }
 
+/** The parts of a Socket.IO server that receive its connections. */
+export interface Listeners {
+  httpServer?: { listening: boolean }
+  engine?: { clientsCount: number }
+}
+
+/**
+ * Whether clients can reach a server. Until then the application may still add middlewares to a parent namespace,
+ * and a child that is already open would not get them. A server that is handed its connections never listens.
+ */
+export const isServing = ({ httpServer, engine }: Listeners): boolean =>
+  httpServer?.listening === true || (engine?.clientsCount ?? 0) > 0
+
 /** What adoption needs of the hub. */
 interface AdoptionHub {
   readonly inbound: Inbound
