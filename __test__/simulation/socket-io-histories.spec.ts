@@ -26,6 +26,16 @@ const FAULTS: Readonly<Record<string, readonly Trouble[]>> = {
   'all of it': ['deploy', 'script', 'crash', 'pause', 'block', 'partition'],
 }
 
+/** Plays a history again, and returns the events of the servers and of the client that a report names. */
+async function trace(seed: number, troubles: readonly Trouble[], report: string): Promise<string> {
+  const pattern = new RegExp(`^${/c\d/.exec(report)?.[0]}|starts|closes|side|^(crash|pause|block)`)
+  const world = new World(seed, troubles)
+  const lines: string[] = []
+  world.log = (text) => pattern.test(text) && lines.push(`${world.time.toFixed(1)} ${text}`)
+  await world.play(HISTORY_MS)
+  return lines.join('\n')
+}
+
 for (const [name, troubles] of Object.entries({ ...GRACEFUL, ...FAULTS })) {
   const isGraceful = name in GRACEFUL
   test.serial(
@@ -35,8 +45,13 @@ for (const [name, troubles] of Object.entries({ ...GRACEFUL, ...FAULTS })) {
       let [recovered, failed] = [0, 0]
       for (let seed = FROM; seed < FROM + SEEDS; seed++) {
         const verdict = await new World(seed, troubles).play(HISTORY_MS)
-        t.deepEqual(verdict.wrong, [], `seed ${seed}`)
-        if (isGraceful) t.deepEqual(verdict.failed, [], `seed ${seed}`)
+        const wrong = [...verdict.wrong, ...(isGraceful ? verdict.failed : [])]
+        if (wrong[0] !== undefined) t.log(await trace(seed, troubles, wrong[0]))
+        t.deepEqual(wrong, [], `seed ${seed}`)
+        if (isGraceful) {
+          t.true(Math.max(...verdict.waitsMs) < 2_000, `seed ${seed}: a reconnect waited for a timeout`)
+          t.true(verdict.offsetEvents < verdict.recovered / 10, `seed ${seed}: offset events are not rare`)
+        }
         recovered += verdict.recovered
         failed += verdict.failed.length
       }

@@ -101,7 +101,7 @@ class ChatServer extends Host {
       const recoveryBytesMax = world.troubles.includes('evict') ? 15_000 : undefined
       const recovery = { maxDisconnectionDuration: KEEP_MS, skipMiddlewares: world.middlewareMs === 0 }
       this.io = new Server({
-        adapter: world.adapterOf(this)(this.cluster as never, { recoveryBytesMax }),
+        adapter: createAdapter(this.cluster as never, { recoveryBytesMax }),
         ...(hasClients && { connectionStateRecovery: recovery }),
       })
       this.io.bind(this.#engine as never)
@@ -330,8 +330,6 @@ export class World extends Network {
   readonly restMs = this.choose([2_000, 6_000, 30_000])
   /** Whether the faults and the moves of clients are over. */
   isCalm = false
-  /** Set it to run another release on some servers. */
-  adapterOf: (host: Host) => typeof createAdapter = () => createAdapter
   readonly sessions = new Map<string, Session>()
   readonly #dice: Dice
   readonly #clients: Client[] = []
