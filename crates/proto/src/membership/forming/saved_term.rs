@@ -166,10 +166,11 @@ impl Forming {
         let has_news = self.saved_term.newest.is_some() || !self.saved_term.predecessors.is_empty();
         if has_news && cx.locks.lacks_group_at(cx.at()) {
             let report = Box::new(self.saved_term.report(&cx.view, cx.locks));
+            let mut others = self.saved_term.voters();
+            others.retain(|id| !report.exited.contains(id));
             cx.actions.push(Action::Send { to, message: Message::SavedTerm(report) });
-            for id in self.awaited_saved_voters(&cx.view, cx.locks) {
-                self.report_voter(cx, to, id);
-            }
+            // The initiator needs their addresses to see which of them have been replaced.
+            others.into_iter().for_each(|id| self.report_voter(cx, to, id));
         }
     }
 

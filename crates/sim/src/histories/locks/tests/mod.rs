@@ -24,6 +24,12 @@ fn locks_stay_exclusive_in_random_histories() {
     assert_eq!(failures(Kind::Random, 0..24, None), []);
 }
 
+/// Only a member that waits for no saved voter has the address at which one of them was replaced (`L31`).
+#[test]
+fn an_initiator_learns_the_addresses_of_the_saved_voters_from_its_peers() {
+    assert_eq!(failures(Kind::Random, 914_654..914_655, None), []);
+}
+
 fn failures(kind: Kind, seeds: Range<u64>, without: Option<LockRule>) -> Vec<(u64, String)> {
     run_many(seeds, 1, &RunOptions { without, kind, trace: false }).failures
 }
