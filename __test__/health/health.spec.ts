@@ -72,7 +72,7 @@ test('a member rejected by a full cluster reports members-full, and so does its 
 })
 
 test('an isolated member reports the problem before its peers are declared dead, and reports its end', async (t) => {
-  await using tc = await createTestCluster(3, { profile: 'lan' })
+  await using tc = await createTestCluster(3, { failureDetector: { patienceMs: 600_000 } })
   const [, , cut] = tc.clusters as [Cluster, Cluster, Cluster]
   await cut.ready({ members: 3, timeoutMs: 60_000 })
   const isolated = problemEvent(cut, 'isolated')
@@ -86,6 +86,19 @@ test('an isolated member reports the problem before its peers are declared dead,
   tc.heal()
   await ended
   await until(() => cut.health().healthy)
+})
+
+test('a member that is alone in a partition confirms writes without its peers, and stays ready', async (t) => {
+  await using tc = await createTestCluster(3, { profile: 'lan', logger: {} })
+  const [a, , cut] = tc.clusters as [Cluster, Cluster, Cluster]
+  await cut.ready({ members: 3, timeoutMs: 60_000 })
+  tc.isolate(2)
+  // The default timeout allows for the detection of a lost host, and no more.
+  await cut.state.setAndSpread('flag', true)
+  t.is(cut.size, 1)
+  t.true(cut.health().ready)
+  tc.heal()
+  await until(() => a.state.get('flag') === true && cut.health().healthy)
 })
 
 test('members that share the wrong keys are unhealthy, and the rest of the cluster stays healthy', async (t) => {

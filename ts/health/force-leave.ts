@@ -33,6 +33,8 @@ export function forceLeaveWarning(cluster: ClusterView, name: string): string | 
       ? code === 'updates-waiting' ||
         code === 'state-incomplete' ||
         (voters.length === 0 && 'vanished' in evidence)
-      : code === 'no-lock-quorum' && member === undefined && voters.length === 0
+      : code === 'no-lock-quorum' &&
+        voters.length === 0 &&
+        (member === undefined || String(evidence.detail).includes(name))
   return isSilentVoter || cluster.health().problems.some(mayVote) ? describeForceLeaveRisk(name) : null
 }

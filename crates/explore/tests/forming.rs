@@ -120,7 +120,7 @@ fn the_search_finds_a_second_group_if_members_agree_against_their_own_seeds() {
 
 #[test]
 fn the_search_finds_a_second_group_if_a_rebooted_seed_is_not_pinged() {
-    let bounds = Bounds { is_idle: true, ..bounds(one_seed(), 1, &[PowerOff], &[15, 16, 17, 18]) };
+    let bounds = Bounds { is_idle: true, ..bounds(one_seed(), 1, &[PowerOff], &[3, 4, 5, 6]) };
     assert_needed(LockRule::SilentSeeds, "one group", bounds);
 }
 

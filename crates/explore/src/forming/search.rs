@@ -10,7 +10,7 @@ use super::deployment::{Deployment, SeedForm};
 use crate::Violation;
 
 /// Time within which all processes must have updated, once everything is back. It exceeds the longest documented
-/// waits: 60 s for an isolated member (`D14`) or for a directory (`U12`), and 30 s after a rejected key (`J1`).
+/// waits: 60 s for a directory (`U12`), and 30 s after a rejected key (`J1`).
 const RECOVERY: Duration = Duration::from_secs(120);
 
 /// How long idle processes run before the first fault, and stay idle after everything is back.
@@ -38,7 +38,7 @@ impl Default for Bounds {
             deployment: Deployment::default(),
             faults: 1,
             kinds: Fault::ALL.map(|(kind, _)| kind).into(),
-            // Together, during the wait for calls, after a death, after a voter's removal, and after an isolation.
+            // Together, during the wait for calls, after a death, after a voter's removal, and after the wait for a directory.
             delays: [0, 1, 9, 32, 71].map(Duration::from_secs).into(),
             is_idle: false,
             violations_max: 1,

@@ -293,6 +293,8 @@ pub fn stalls(
             .told_since(from)
             .iter()
             .filter(|t| t.event == MemberEvent::Died)
+            // A member without I/O declares its peers dead in its own view (`D14`).
+            .filter(|t| kind == Stall::Cpu || !stalled.contains(&(t.host as usize)))
             .map(|t| t.subject as usize)
             .collect();
         result.stalls += at_once;

@@ -185,7 +185,9 @@ fn a_member_behind_a_rejecting_firewall_is_not_a_sole_survivor() {
             world.reset_lines(0);
         }
         world.run(MS * 20_000);
-        assert_eq!(world.gossip(0).unwrap().live_count(), MEMBERS, "resets: {resets}");
+        // Its peers are dead only in its own view (`D14`).
+        let seen = world.gossip(0).unwrap().metrics(world.clock(0)).detector;
+        assert_eq!((seen.deaths_declared, seen.deaths_witnessed), (0, 0), "resets: {resets}");
     }
 }
 

@@ -13,8 +13,6 @@ use super::{CLOCK, Packet, Process};
 
 /// Time until a peer has missed a heartbeat, and is probed once.
 const SILENT_AFTER: Duration = Duration::from_millis(2_250);
-/// Time until a member that hears no peer declares them dead (`D14`).
-const ISOLATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Default)]
 pub struct Detector {
@@ -76,7 +74,7 @@ impl Process {
                 continue;
             }
             let is_dead = if is_isolated {
-                now.since(heard_at[&id]) >= ISOLATION_TIMEOUT
+                now.since(heard_at[&id]) >= SILENT_AFTER + self.config.detector.patience
             } else {
                 exited.contains(&id)
                     || now.since(*suspected_at.entry(id).or_insert(now)) >= self.config.detector.patience

@@ -1,8 +1,10 @@
-//! Tests when a member whose peers are all silent reports that it is isolated.
+//! Tests when a member whose peers are all silent reports that it is isolated, and what its peers notice.
 
 use std::time::Duration;
 
-use super::network::World;
+use super::network::{World, config};
+use crate::shared::member::{HAS_LOCKS, Incarnation, Tags};
+use crate::shared::output::Event;
 
 fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
@@ -64,4 +66,62 @@ fn heartbeats_alone_do_not_clear_a_report_of_isolation() {
     world.muted = Some(0);
     world.run(secs(3));
     assert!(world.hosts[0].gossip.health_signals(world.now_of(0)).silence.is_some());
+}
+
+#[test]
+fn an_isolated_member_tells_no_peer_of_its_local_deaths() {
+    let mut world = World::joined(3);
+    world.isolate(0);
+    world.run(secs(8));
+    assert_eq!(world.hosts[0].gossip.live_count(), 1);
+    world.cut.clear();
+    world.run(secs(10));
+    assert!(world.hosts.iter().all(|host| host.gossip.live_count() == 3));
+    assert!(world.hosts[1..].iter().all(|host| host.gossip.roster.me().incarnation == Incarnation(0)));
+}
+
+/// Three members that support locks. The first holds one, and `voters` of them may vote.
+fn with_locks(voters: usize, change: impl Fn(&mut crate::Config)) -> World {
+    let mut world = World::new();
+    for (host, name) in ["a", "b", "c"].into_iter().enumerate() {
+        let mut config = config();
+        config.locks.declines_to_vote = host >= voters;
+        change(&mut config);
+        world.add_with(config, name, Tags::new(), 0);
+        world.command(host, |g, _| g.add_capabilities(HAS_LOCKS));
+        world.join(host, 0);
+    }
+    world.run(secs(8));
+    world.command(0, |g, now| g.lock(now, 1, secs(20))).unwrap();
+    world.run(secs(8));
+    assert_eq!(world.hosts[0].gossip.voters().len(), voters);
+    world
+}
+
+/// The peers never declare the voter dead, so only its own verdict shows that they may have missed writes.
+#[test]
+fn a_member_that_is_a_quorum_by_itself_tells_its_peers_of_their_deaths() {
+    let mut world = with_locks(1, |config| {
+        if config.locks.declines_to_vote {
+            config.detector.patience = secs(60);
+        }
+    });
+    world.isolate(0);
+    world.run(secs(8));
+    assert_eq!(world.hosts[0].gossip.live_count(), 1);
+    world.cut.clear();
+    for host in [1, 2] {
+        world.run_until(secs(15), |w| w.hosts[host].gossip.roster.me().incarnation > Incarnation(0));
+    }
+}
+
+#[test]
+fn an_isolated_member_presumes_its_peers_exited_only_after_the_configured_time() {
+    let mut world = with_locks(3, |config| config.set("locks.presumeDeadAfterMs", "20000").unwrap());
+    world.isolate(2);
+    world.command(2, |g, now| g.lock(now, 1, secs(60))).unwrap();
+    let is_granted = |w: &World| w.hosts[2].events.iter().any(|e| matches!(e, Event::LockGranted { .. }));
+    world.run(secs(24));
+    assert!(!is_granted(&world));
+    world.run_until(secs(30), is_granted);
 }

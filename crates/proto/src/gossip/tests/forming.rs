@@ -215,19 +215,21 @@ fn a_member_agrees_to_a_bootstrap_once_its_other_seeds_are_found_stopped() {
 }
 
 #[test]
-fn a_survivor_finds_a_rebooted_seed_that_it_still_lists_as_live() {
-    for down in [12, 15, 18, 21] {
+fn a_survivor_finds_a_rebooted_seed_whether_it_lists_it_as_live_or_dead() {
+    for (down, patience) in [12, 15, 18, 21].into_iter().flat_map(|down| [(down, 4), (down, 60)]) {
         let mut world = hosts(3, false);
+        let mut survivor = config();
+        survivor.detector.patience = secs(patience);
         world.boot(&[0], &[0]);
         world.boot_worker(1, 0, config(), &[0]);
-        world.boot(&[2], &[0]);
+        world.boot_with(2, survivor, world.seeds(&[0]));
         world.run(secs(5));
         world.power_off(&[0, 1]);
         world.run(secs(down));
-        assert_eq!(world.hosts[2].gossip.live_count(), 3);
+        assert_eq!(world.hosts[2].gossip.live_count(), if patience > down { 3 } else { 1 });
         world.boot(&[0], &[0]);
         world.run(secs(1) / 2);
-        assert!(world.hosts[0].gossip.roster.is_live(world.id(2)), "after {down} s");
+        assert!(world.hosts[0].gossip.roster.is_live(world.id(2)), "after {down} s, patience {patience} s");
     }
 }
 

@@ -172,6 +172,10 @@ impl Contacts {
         self.scheduled.push(ScheduledContact { at, id });
     }
 
+    pub(super) fn hasten_silence_contact(&mut self, at: Mono) {
+        self.next_silence_contact_at = self.next_silence_contact_at.min(at);
+    }
+
     fn random_contact_count(&self) -> usize {
         self.scheduled.iter().filter(|s| s.id.is_none()).count()
     }
@@ -303,8 +307,10 @@ impl Detector {
             }
         }
         if now >= self.silence_contact_due_at() {
-            self.contacts.next_silence_contact_at = now + self.silence_max();
-            if let Some(id) = self.random_member(roster, rng) {
+            let isolated_from = self.pick_recently_isolated(now, rng);
+            let gap = if isolated_from.is_some() { self.beat_gap() } else { self.silence_max() };
+            self.contacts.next_silence_contact_at = now + gap;
+            if let Some(id) = isolated_from.or_else(|| self.random_member(roster, rng)) {
                 self.send_one_off_beat(now, id, false);
             }
         }

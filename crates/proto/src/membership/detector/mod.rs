@@ -12,6 +12,7 @@ mod contacts;
 mod crash_loops;
 mod distance;
 mod edges;
+mod isolation;
 mod lag;
 mod late_witnesses;
 mod newcomers;
@@ -26,7 +27,7 @@ mod tolerance;
 mod unreachable;
 mod verdicts;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -157,10 +158,7 @@ pub struct Detector {
     probes: probe::Probes,
     relayed: relayed::RelayedPings,
     suspicions: suspicion::Suspicions,
-    /// Members marked as dead only locally, while this member is isolated (`D14`).
-    alone: BTreeSet<MemberId>,
-    /// Members that have joined since the deaths in `alone`. Their datagrams say nothing about those members.
-    joined_while_alone: BTreeSet<MemberId>,
+    isolation: isolation::Isolation,
     connections: connections::LivenessConnections,
     survivor: survivor::SurvivorChecks,
     newcomers: newcomers::Newcomers,
@@ -204,8 +202,7 @@ impl Detector {
             probes: probe::Probes::default(),
             relayed: relayed::RelayedPings::default(),
             suspicions: suspicion::Suspicions::default(),
-            alone: BTreeSet::new(),
-            joined_while_alone: BTreeSet::new(),
+            isolation: isolation::Isolation::default(),
             connections: connections::LivenessConnections::default(),
             survivor: survivor::SurvivorChecks::new(),
             newcomers: newcomers::Newcomers::default(),
@@ -259,17 +256,12 @@ impl Detector {
 
     /// Records that an authenticated datagram arrived from a known member, which proves that this member is
     /// not isolated (`D14`, `D15`). Peers that it marked as dead while isolated are restored, unless the
-    /// sender has joined since. Call this before handling the datagram's messages.
-    pub fn handle_sender_alive(&mut self, now: Now, from: MemberId) {
+    /// sender has joined since. Returns whether any are; the caller must then execute the queued actions before it
+    /// handles the datagram's messages.
+    pub fn handle_sender_alive(&mut self, now: Now, from: MemberId) -> bool {
         self.last_received_at = now.mono;
         self.last_sender = from;
-        if self.joined_while_alone.contains(&from) {
-            return;
-        }
-        self.joined_while_alone.clear();
-        while let Some(id) = self.alone.pop_first() {
-            self.actions.push_back(DetectorAction::UndoIsolated { id });
-        }
+        self.end_isolation(now.mono, from)
     }
 
     /// Handles a BEAT. Returns whether this member monitors the sender, which the engine reports in the ACK's
@@ -443,7 +435,7 @@ impl Detector {
             if self.probes.incarnation(id).is_some_and(|at| at < incarnation) {
                 self.end_probe(mono, id);
             }
-            self.alone.remove(&id);
+            self.forget_local_death(id);
             // A newcomer that has refuted its accusation runs, whatever its port does.
             if roster.is_alive(id) && self.is_refusing_newcomer(id) {
                 self.newcomers.forget(id);
@@ -462,10 +454,10 @@ impl Detector {
             self.links.remove(&id);
             self.survivor.forget(id);
             if live.is_none_or(|(_, liveness)| liveness == Liveness::Left) {
-                self.alone.remove(&id);
+                self.forget_local_death(id);
             }
             if live.is_none() {
-                self.joined_while_alone.remove(&id);
+                self.isolation.record_forgotten(id);
             }
             self.follow_observed(id, roster);
         }

@@ -66,9 +66,7 @@ impl Detector {
         if roster.live_count() == 2 && roster.is_live(id) {
             self.first_peer_at = now;
         }
-        if !self.alone.is_empty() {
-            self.joined_while_alone.insert(id);
-        }
+        self.isolation.record_newcomer(id);
         if self.running && has_liveness_connections(roster, id) {
             self.newcomers.set_stage(now, id, Stage::Joined);
             self.connections.has_new_partners |=

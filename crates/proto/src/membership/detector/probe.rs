@@ -45,9 +45,6 @@ const PROBE_ROUND_DURATION_MIN: Duration = Duration::from_millis(100);
 /// Maximum time that a probe's first attempt waits for a response before it pings again.
 pub(super) const PROBE_ROUND_DURATION_MAX: Duration = Duration::from_millis(250);
 
-/// After this long without a response from any member, silent peers are marked as dead locally (`D14`).
-pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(60);
-
 /// A running probe of a member (`D5`).
 #[derive(Debug, Default)]
 struct Probe {
@@ -99,6 +96,10 @@ impl Probes {
 
     pub(super) fn contains(&self, id: MemberId) -> bool {
         self.running.contains(&id) || self.waiting.iter().any(|w| w.id == id)
+    }
+
+    pub(super) fn running_count(&self) -> usize {
+        self.running.len()
     }
 
     #[cfg(test)]
@@ -300,6 +301,13 @@ impl Detector {
     /// this member's own network (`D6`).
     fn conclude_attempt(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
         let (answers, unanswered_since) = (self.answers, self.unanswered_since(now));
+        let Some(probe) = self.probes.running.get(&id) else { return };
+        // The patience follows the silence that the phi options tolerate, as it does for a suspect.
+        let isolated_at = match probe.tolerated_until {
+            Some(until) => self.isolated_at(now, probe.first_began_at).max(until + self.config.patience),
+            None => self.isolated_at(now, probe.first_began_at),
+        };
+        let (is_isolated, is_gone) = (self.is_isolated(), self.suspicions.is_found_gone(id, roster.my_id()));
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         // Drop the probe if the probed member has left, died or announced a newer incarnation in the
         // meantime.
@@ -317,16 +325,18 @@ impl Detector {
             self.metrics.accusations += 1;
             self.record_verdict(id, || VerdictInfo::Probe { phi: 0.0, pings, relays, relayed });
             self.actions.push_back(DetectorAction::AccuseNewcomer { id });
-        } else if no_receipts && answers == probe.answers {
+        } else if (no_receipts || is_isolated) && answers == probe.answers {
             // No member responded, so this member may be isolated.
             self.metrics.isolated += 1;
             let pinging_since = self.answered_at.max(probe.first_began_at);
             self.unanswered = Some((unanswered_since.unwrap_or(pinging_since), now));
-            if now - pinging_since >= ISOLATION_TIMEOUT && tolerated_until.is_none() {
-                self.declare_isolated(now, id);
+            // Only an attempt that began after the patience counts, so that a pause during it kills no peer.
+            if probe.began >= isolated_at && !is_gone {
+                self.declare_isolated(now, id, roster, rng);
                 return;
             }
-            let due = now + ISOLATED_RETRY_DELAY * (1 + probe.isolated_tries);
+            let retry_at = now + ISOLATED_RETRY_DELAY * (1 + probe.isolated_tries);
+            let due = if is_gone { retry_at } else { isolated_at.clamp(now, retry_at) };
             probe.isolated_tries = (probe.isolated_tries + 1).min(ISOLATED_BACKOFF_STEPS_MAX);
             probe.round = 0;
             self.probes.running.set_due(id, due);
@@ -379,20 +389,5 @@ impl Detector {
             let seq = self.requests.push(now, id, RequestKind::Ping);
             self.send(id, Message::Ping { seq, origin: None });
         }
-    }
-
-    /// Marks a member as dead locally, without gossiping it (`D14`).
-    pub(super) fn declare_isolated(&mut self, now: Mono, id: MemberId) {
-        self.end_probe(now, id);
-        self.suspicions.remove(id);
-        self.contacts.stop_waiting_for(id);
-        self.alone.insert(id);
-        // This member is isolated from the later members too, so any sender ends the isolation.
-        if self.joined_while_alone.contains(&id) {
-            self.joined_while_alone.clear();
-        }
-        self.metrics.deaths += 1;
-        self.record_verdict(id, || VerdictInfo::Isolated);
-        self.actions.push_back(DetectorAction::DeclareIsolated { id });
     }
 }

@@ -71,6 +71,8 @@ impl Detector {
         self.connections.is_empty()
             && !(self.probes.is_empty() && self.suspicions.is_empty())
             && self.running
+            // A peer that has died locally may run, and a firewall may have reset its connection.
+            && !self.is_isolated()
             && self.accusers_needed() > 1
             && has_liveness_connections(roster, me)
             && self.survivor.broken.iter().all(|id| self.suspicions.is_found_gone(*id, me))

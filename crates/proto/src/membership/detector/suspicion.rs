@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use super::contacts::{CONTACTS_AFTER_DEATH, RequestKind};
-use super::probe::ISOLATION_TIMEOUT;
 use super::{DeathReportOutcome, Detector, DetectorAction, SuspicionOutcome, VerdictInfo};
 use crate::rng::Rng;
 use crate::shared::member::{ACCUSERS_MAX, Accuser, Claim, Incarnation, Liveness, MemberId};
@@ -156,6 +155,10 @@ impl Detector {
         let accusers_are_dead = claim.accusers.iter().all(|a| roster.liveness(a.id) == Some(Liveness::Dead));
         if !is_current || id == roster.my_id() || accusers_are_dead {
             return SuspicionOutcome::Unchanged;
+        }
+        let me = roster.my_id();
+        if claim.accusers.contains(&Accuser::witness(me)) && !self.suspicions.is_found_gone(id, me) {
+            self.isolation.record_exit(now);
         }
         let accusers_max = self.config.accusers.min(ACCUSERS_MAX);
         if let Some(s) = self.suspicions.running.get_mut(&id) {
@@ -350,7 +353,9 @@ impl Detector {
     /// Records that this member has found both ports of the suspect `id` closed (`D19`).
     pub fn record_ports_closed(&mut self, now: Mono, id: MemberId, roster: &Roster) {
         if let Some(s) = self.suspicions.running.get_mut(&id) {
-            s.has_closed_ports = true;
+            if !std::mem::replace(&mut s.has_closed_ports, true) {
+                self.isolation.record_exit(now);
+            }
             self.update_accusers_needed(now, roster);
         }
     }
@@ -430,11 +435,15 @@ impl Detector {
         // connection to the member is still open.
         let has_exit_evidence = self.has_exited(id) && !self.connections.is_open(id);
         let skip_isolation_check = self.is_refusing_newcomer(id);
+        let pinging_since = self.suspicions.running.get(&id).and_then(|s| s.pinging_since);
+        // A local death would discard the evidence of an exit. Such a suspect waits until the other peers have died.
+        let is_gone = self.suspicions.is_found_gone(id, roster.my_id());
+        let dies_locally = !is_gone && now >= self.isolated_at(now, pinging_since.unwrap_or(now));
+        let needs_answer = !self.suspicions.one_accuser_suffices || self.is_isolated() && !is_gone;
         let Some(s) = self.suspicions.running.get_mut(&id) else { return };
-        let pinging_since = s.pinging_since.unwrap_or(now);
-        if s.answers == self.answers && !self.suspicions.one_accuser_suffices && !skip_isolation_check {
-            if now - self.answered_at.max(pinging_since) >= ISOLATION_TIMEOUT {
-                self.declare_isolated(now, id);
+        if s.answers == self.answers && needs_answer && !skip_isolation_check {
+            if dies_locally {
+                self.declare_isolated(now, id, roster, rng);
                 return;
             }
             s.final_pings = 0;

@@ -1,7 +1,7 @@
 //! Pings the seeds that have stopped responding but are still listed as live (`L17`).
 //!
-//! Only seeds without a live member are called. A seed's host can reboot before the seed is declared dead, which
-//! takes an isolated member a minute. The pings make the new process wait for this member.
+//! Only seeds without a live member are called. A seed's host can reboot before the seed is declared dead.
+//! The pings make the new process wait for this member.
 
 use std::collections::BTreeMap;
 

@@ -259,7 +259,7 @@ impl Coverage {
     }
 
     /// Gives rows to the values whose writer's last row is overdue, or does not cover them. An isolated member does not
-    /// wait for the deaths of its peers, because it declares them only after a minute (`D14`).
+    /// wait for the deaths of its peers, which can take long in a large cluster (`D14`).
     pub(crate) fn end_overdue_waits(&mut self, now: Second, is_isolated: impl Fn() -> bool) {
         if std::mem::replace(&mut self.checked, now) != now {
             let secs = self.wait_secs();

@@ -107,12 +107,23 @@ fn assert_waits(case: Case, is_replaced: bool) -> (Deployment, Vec<usize>, usize
 
 #[test]
 fn updates_wait_for_the_directories_of_voters_that_continued_without_the_survivors() {
-    for case in [(2, 1, Fault::Pause), (2, 1, Fault::Mute), (3, 1, Fault::Partition), (5, 2, Fault::Pause)] {
+    for case in [(2, 1, Fault::Pause), (2, 1, Fault::Mute), (3, 1, Fault::Pause), (5, 2, Fault::Pause)] {
         let (mut deployment, crashed, caller) = assert_waits(case, false);
         crashed.iter().for_each(|host| deployment.start(*host));
         assert!(deployment.update(caller, SECOND * 5), "{case:?}");
         assert_eq!(deployment.users.failure, None, "{case:?}");
     }
+}
+
+/// It has declared them dead before they exit, so it has no evidence of that, and no quorum.
+#[test]
+fn a_member_that_was_cut_off_from_the_exits_of_the_voters_reads_no_old_value() {
+    let case = (3, 1, Fault::Partition);
+    assert_eq!(outlive_without_storage(case, false, false), (false, false));
+    let (mut deployment, crashed, caller) = outlive_the_update(case, false, None);
+    crashed.iter().for_each(|host| deployment.start(*host));
+    assert!(deployment.update(caller, SECOND * 20));
+    assert_eq!(deployment.users.failure, None);
 }
 
 #[test]
@@ -238,7 +249,7 @@ fn without_storage_a_survivor_reports_the_updates_that_it_has_missed() {
     for (case, is_replaced) in [
         ((2, 1, Fault::Pause), false),
         ((2, 1, Fault::Mute), false),
-        ((3, 1, Fault::Partition), false),
+        ((3, 1, Fault::Pause), false),
         ((5, 2, Fault::Partition), true),
     ] {
         assert_eq!(outlive_without_storage(case, is_replaced, false), (true, true), "{case:?}");

@@ -135,6 +135,7 @@ fn half_filled_members_continue_once_the_source_has_exited_or_is_given_up() {
 #[test]
 fn a_half_filled_member_that_is_left_alone_gets_no_lock() {
     let mut users = interrupted(Config::lan());
+    users.world.vanish(0);
     users.world.crash(2);
     users.run_for(SECOND * 120);
     let alone = member(&users, 1);

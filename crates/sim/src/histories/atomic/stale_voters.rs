@@ -102,7 +102,6 @@ fn one_current_survivor(seed: u64, count: usize, gap: Duration) -> (Deployment, 
 fn assert_keeps_quorum(deployment: &mut Deployment, current: usize, stale: usize) {
     assert!(!deployment.users.has_all(stale));
     deployment.users.world.network.partition(|host| u32::from(host == current));
-    // An isolated member can take a minute to declare its peers dead.
     assert!(!update(&mut deployment.users, stale, SECOND * 70));
     assert!(update(&mut deployment.users, current, SECOND * 10));
     end_faults(deployment, &[]);

@@ -4,6 +4,7 @@ mod cluster;
 mod connections;
 mod distance;
 mod edges;
+mod isolation;
 mod lag;
 mod newcomers;
 mod probe;

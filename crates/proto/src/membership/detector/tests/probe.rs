@@ -98,7 +98,7 @@ fn d6a_target_that_left_is_not_suspected() {
 
 #[test]
 fn d6b_isolated_member_backs_off_and_suspects_no_peer() {
-    let (mut w, x) = probing(100, |_| {});
+    let (mut w, x) = probing(100, |config| config.detector.patience = MS(60_000));
     w.down = (2..=100).map(id).collect();
     let attempts = |w: &World| {
         let pings = w.logged(0, |a| is_ping(a, x));
@@ -109,7 +109,7 @@ fn d6b_isolated_member_backs_off_and_suspects_no_peer() {
     assert_eq!(attempts(&w)[..8], [1_500, 2_500, 3_500, 4_500, 5_500, 6_500, 7_500, 8_500]);
     assert_eq!(w.d.metrics.accusations, 0);
     assert!(w.roster.is_alive(x));
-    // D14: after a minute the target is marked as dead locally, until any datagram arrives.
+    // D14: after the patience, the target is marked as dead locally, until any datagram arrives.
     w.run(MS(30_000));
     assert!(!w.logged(0, |a| *a == DetectorAction::DeclareIsolated { id: x }).is_empty());
     assert!(w.logged(0, |a| matches!(a, DetectorAction::Declare { .. })).is_empty());

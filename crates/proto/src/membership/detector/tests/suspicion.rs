@@ -158,21 +158,21 @@ fn d10_isolated_member_repeats_final_pings_and_declares_no_death() {
     w.suspect(x, 0, &[7, 8]);
     w.run(MS(3_000));
     w.down = (2..=100).map(id).collect();
-    w.run(MS(10_000));
-    assert!(w.logged(0, |a| matches!(a, DetectorAction::Declare { .. })).is_empty());
+    w.run(MS(4_000));
+    assert!(w.roster.is_live(id(x)));
     let asked = w.logged(0, |a| is_claims(a, id(x))).len();
-    assert!(asked > 40, "again for P, and again: {asked}");
+    assert!(asked > 24, "again for P, and again: {asked}");
     let mut world = w;
     world.down = BTreeSet::from([id(x)]);
     let took = world.run_until(|a| *a == DetectorAction::Declare { id: id(x) });
     assert!(took <= MS(1_100), "as soon as somebody answers: {took:?}");
-    // D14: after a minute without responses, the suspect is marked as dead locally.
+    // D14: after the patience without responses, the suspect is marked as dead locally.
     let (mut w, x) = quiet(100);
     w.suspect(x, 0, &[7, 8]);
     w.down = (2..=100).map(id).collect();
-    w.run(MS(59_000));
+    w.run(MS(3_900));
     assert!(w.roster.is_live(id(x)));
-    w.run(MS(6_000));
+    w.run(MS(4_200));
     assert_eq!(w.logged(0, |a| *a == DetectorAction::DeclareIsolated { id: id(x) }).len(), 1);
     assert_eq!(w.d.metrics.deaths_declared, 0);
 }
@@ -180,11 +180,13 @@ fn d10_isolated_member_repeats_final_pings_and_declares_no_death() {
 #[test]
 fn d10_isolated_member_limits_concurrent_final_pings() {
     let (mut w, _) = quiet(100);
+    w.d.config.patience = MS(20_000);
     for n in 20..=70 {
         w.suspect(n, 0, &[7, 8]);
     }
+    w.run(MS(18_000));
     w.down = (2..=100).map(id).collect();
-    w.run(MS(10_000));
+    w.run(MS(6_000));
     let from = w.log.len();
     w.run(MS(10_000));
     let sent = w.logged(from, |a| matches!(a, DetectorAction::Send { .. })).len();
