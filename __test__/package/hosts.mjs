@@ -84,6 +84,8 @@ for (const end of ends) {
     'docs/reference',
     'native',
     'dist',
+    'scripts',
+    'ava.config.mjs',
     'package.json',
     'package-lock.json',
     'tsconfig.json',
