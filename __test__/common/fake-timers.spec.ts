@@ -48,6 +48,8 @@ test('only the command line uses the global timers and clocks', (t) => {
   ]
   for (const name of readdirSync(directory, { recursive: true, encoding: 'utf8' })) {
     if (!name.endsWith('.ts') || name.startsWith('cli') || name.endsWith('timers.ts')) continue
+    // This code runs in a browser, where no test fakes the timers.
+    if (/^playground.browser/.test(name)) continue
     const text = readFileSync(new URL(name.replaceAll('\\', '/'), directory), 'utf8')
     const code = text.replace(/\/\*[\s\S]*?\*\/|\/\/.*/g, '')
     const imported = /import \{([^}]*)\} from '[^']*\/timers\.js'/.exec(code)?.[1] ?? ''
