@@ -300,7 +300,7 @@ test('a client that never reads its replay keeps the rooms of that unannounced c
 
 for (const code of ['BUSY', 'RESPONDER', 'CODEC', 'VALUE', 'UNKNOWN_MEMBER'] as const) {
   for (const isHandedOver of [false, true]) {
-    const what = isHandedOver ? 'a handed-over session' : 'a session that was passed on'
+    const what = isHandedOver ? 'a handed-over session' : 'a forwarded session'
     test(`${what} is not used if its next server fails with ${code}`, async (t) => {
       const { tc, start } = await fleet(t, 3)
       const a = await start()

@@ -217,7 +217,7 @@ export class Host {
     this.network.detect(this)
   }
 
-  /** Starts to detect what has become of a peer, unless that detection is under way. */
+  /** Starts to detect what has become of a peer, unless that detection is in progress. */
   watch(peer: Host): void {
     const { network } = this
     if (peer === this || this.isStopped) return

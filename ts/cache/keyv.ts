@@ -186,7 +186,7 @@ export class KeyvStore extends EventEmitter {
   /** Does nothing, because the cache may have other users. Call the cache's `close` instead. */
   async disconnect(): Promise<void> {}
 
-  /** keyv passes on whatever the application has set. With its memory store, `NaN` never expires. */
+  /** keyv forwards whatever the application has set. With its memory store, `NaN` never expires. */
   #ttlMsOf(time: unknown): number {
     const ms = Number(time ?? Number.NaN)
     if (this.#isKeyv6 && ms > EXPIRY_TIME_MIN) return ms - applicationEpochMs()
