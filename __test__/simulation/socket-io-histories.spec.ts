@@ -1,6 +1,7 @@
 import test from 'ava'
 import { seeds } from '../support/seeded.js'
-import { type Trouble, type Verdict, World } from './socket-io-model.js'
+import type { Verdict } from './socket-io-application.js'
+import { type Trouble, World } from './socket-io-model.js'
 
 const { Connections } = await import('../../ts/integrations/socket-io/recovery/connections.js')
 const { CopyCheck } = await import('../../ts/integrations/socket-io/recovery/copy-check.js')

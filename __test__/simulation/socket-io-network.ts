@@ -75,6 +75,16 @@ export class Network extends Loop {
     return this.chance(0.03) ? this.between(5, 40) : this.between(0.1, 2)
   }
 
+  /** Whether the broadcasts from one host to another wait for a repair, although the two can reach each other. */
+  isHeld(_from: Host, _to: Host): boolean {
+    return false
+  }
+
+  /** How much longer than the latency a request takes to arrive, or whether it fails with `ERR_HEARSAY_BUSY`. */
+  fateOf(_from: Host, _to: Host, _topic: string): number | 'busy' {
+    return this.chance(this.busyRate) ? 'busy' : 0
+  }
+
   /** Call it when a host has started, stopped, paused, resumed or changed sides. */
   detect(changed: Host): void {
     for (const other of this.hosts) {
@@ -309,7 +319,10 @@ export class Host {
   #transmit(peer: Host, outbox: Broadcast[]): false {
     const { network } = this
     const isConnected =
-      this.#reaches(peer) && this.state !== 'paused' && (this.isStopped || peer.#isLive(this))
+      this.#reaches(peer) &&
+      this.state !== 'paused' &&
+      (this.isStopped || peer.#isLive(this)) &&
+      !network.isHeld(this, peer)
     for (let next = outbox[0]; next !== undefined; next = outbox[0]) {
       if (!peer.isStopped && (!isConnected || next.dueAt > network.time)) {
         const ms = isConnected ? next.dueAt - network.time + 1e-6 : network.between(50, 500)
@@ -345,7 +358,8 @@ export class Host {
       const timeout = this.later(timeoutMs, () => fail('ERR_HEARSAY_TIMEOUT'))
       const request = { to: to as Host, fail }
       if (to === undefined || !this.#isLive(to)) return fail('ERR_HEARSAY_UNKNOWN_MEMBER')
-      if (network.chance(network.busyRate)) return fail('ERR_HEARSAY_BUSY')
+      const fate = network.fateOf(this, to, topic)
+      if (fate === 'busy') return fail('ERR_HEARSAY_BUSY')
       this.#requests.add(request)
       const carry = (from: Host, receiver: Host, act: () => unknown, ms = network.latency()): void =>
         void network.outside(ms, () => {
@@ -354,7 +368,7 @@ export class Host {
           return false
         })
       const bytes = values.encode(payload)
-      carry(this, to, async () => {
+      const respond = async (): Promise<void> => {
         const responder = to.#responders.get(topic)
         try {
           const answer = values.encode(await responder?.(values.decode(bytes), { from: this.name }))
@@ -365,7 +379,8 @@ export class Host {
         } catch {
           carry(to, this, () => fail('ERR_HEARSAY_RESPONDER'))
         }
-      })
+      }
+      carry(this, to, respond, network.latency() + fate)
     })
   }
 }

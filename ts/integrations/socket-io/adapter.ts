@@ -206,10 +206,10 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   async #close(): Promise<void> {
     this.#stopRetrying?.()
-    const isAttached = this.#hubs.running !== undefined
-    const handedOver = isAttached && this.recovery?.handOver()
-    // The caller may stop the member next, which would cut off the answers to pending requests.
-    if (isAttached) await Promise.all([this.#drainRequests(), this.#offerNamespace()])
+    // The caller may stop the member next, which would cut off the answers to pending requests. Until the handover
+    // has arrived, other servers, also new ones, must check with this one before they restore a session.
+    if (this.#hubs.running !== undefined)
+      await Promise.all([this.recovery?.handOver(), this.#drainRequests(), this.#offerNamespace()])
     this.isClosed = true
     const hub = this.#hubs.running
     if (hub !== undefined) this.#publish('command', { type: MessageType.ADAPTER_CLOSE })
@@ -218,7 +218,6 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (hub !== undefined && (this.#hasHadClients || hub.isShuttingDown)) {
       after(CLOSE_LINGER_MS, () => void this.#drainRequests().then(() => this.#detach())).unref()
     } else this.#detach()
-    await handedOver
     this.recovery?.close()
   }
 

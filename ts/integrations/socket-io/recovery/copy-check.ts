@@ -46,6 +46,6 @@ export class CopyCheck {
 
   /** A server that restores a copy either checks here first, or changes the client's offset. */
   get #rulesOutRestore(): boolean {
-    return !this.#store.hasHandedOver && this.#store.isUntouched(this.#copy)
+    return this.#store.isUntouched(this.#copy)
   }
 }
