@@ -105,6 +105,14 @@ export class Script extends Application {
     return user.isConnected && user.session === session
   }
 
+  /** Has a client give up an attempt to reconnect while the server is searching for its session. */
+  async interrupt(user: User, server: ChatServer): Promise<void> {
+    const connection = user.dial(server)
+    user.abandon()
+    server.later(1.5, () => connection.destroy())
+    await this.run(5 * STEP_MS)
+  }
+
   /** Runs until each of these clients is connected, or has lost its connection. */
   async untilAnswered(...users: User[]): Promise<void> {
     const deadline = this.time + CONNECT_TIMEOUT_MS
@@ -121,13 +129,13 @@ export class Script extends Application {
     user.disconnect()
   }
 
-  async join(user: User, room: string): Promise<void> {
+  async join(user: User, room: string, ms = STEP_MS): Promise<void> {
     const { server, socket } = user.connection as Connection
     const session = user.session as Session
     server.later(0, () => {
       socket?.join(room)
       this.recordRooms(socket as Socket, session, new Set([...session.rooms, room]))
     })
-    await this.run(STEP_MS)
+    await this.run(ms)
   }
 }

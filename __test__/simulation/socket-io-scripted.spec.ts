@@ -196,15 +196,9 @@ history(
     const user = await s.connect(a)
     s.hold(a, c)
     await s.close(a, 3_000)
-    const abandonAt = async (server: ChatServer): Promise<void> => {
-      const connection = user.dial(server)
-      user.abandon()
-      server.later(1.5, () => connection.destroy())
-      await s.run(100)
-    }
-    await abandonAt(c)
+    await s.interrupt(user, c)
     await s.repair()
-    await abandonAt(b)
+    await s.interrupt(user, b)
     const { time } = s
     t.true(await s.move(user, c))
     t.true(s.time - time < 100)
@@ -243,25 +237,27 @@ history(
   },
 )
 
-history(
-  'an abandoned attempt does not complete after another server has requested its session',
-  0,
-  async (t, s) => {
-    s.middlewareMs = 1
-    const [a, b] = [await s.start(), await s.start()]
-    const user = await s.connect(a)
-    a.io.use((_, next) => a.later(100, () => next()))
-    s.isHeld = (from, to) => from !== to
-    user.disconnect()
-    user.dial(a)
-    await s.run(20)
-    user.abandon()
-    t.true(await s.move(user, b))
-    await s.join(user, 'a')
-    await s.run(100)
-    t.true(await s.move(user, a))
-  },
-)
+for (const what of ['requested', 'announced']) {
+  history(
+    `an abandoned attempt does not complete after another server has ${what} its session`,
+    0,
+    async (t, s) => {
+      s.middlewareMs = 1
+      const [a, b] = [await s.start(), await s.start()]
+      const user = await s.connect(a)
+      a.io.use((_, next) => a.later(100, () => next()))
+      s.isHeld = (from, to) => from !== to && (from === a || what === 'requested')
+      user.disconnect()
+      user.dial(a)
+      await s.run(20)
+      user.abandon()
+      t.true(await s.move(user, b))
+      await s.join(user, 'a')
+      await s.run(100)
+      t.true(await s.move(user, a))
+    },
+  )
+}
 
 history(
   'a client keeps its session if it reaches a server that is still closing another namespace',
@@ -277,6 +273,178 @@ history(
     t.true(await s.move(user, b))
   },
 )
+
+for (const fate of ['left', 'been declared dead']) {
+  history(
+    `a version is not used after the server that checked it has ${fate}`,
+    3,
+    async (t, s, [a, b, c]) => {
+      const user = await s.connect(a)
+      await s.close(a)
+      s.hold(b, c)
+      t.true(await s.move(user, b))
+      await s.join(user, 'a')
+      if (fate === 'left') b.shutDown()
+      else s.partition(b)
+      await s.run(DEAD_MS)
+      t.false(await s.move(user, c))
+    },
+  )
+}
+
+history(
+  'a version that a crashed server had requested does not hide a newer one',
+  3,
+  async (t, s, [a, b, c]) => {
+    const user = await s.connect(a)
+    s.hold(b, a)
+    t.deepEqual([await s.move(user, b), await s.move(user, c)], [true, true])
+    b.crash()
+    await s.run(500)
+    t.true(await s.move(user, a))
+  },
+)
+
+history('a forwarded version does not replace a newer one', 3, async (t, s, [a, b, c]) => {
+  const user = await s.connect(a)
+  await s.close(a)
+  s.hold(c, b)
+  t.true(await s.move(user, c))
+  s.fateOf = (_from, _to, topic) => (topic === 'copy' ? 300 : 0)
+  const newcomer = await s.start()
+  await s.close(c, 300)
+  await s.repair()
+  await s.close(b)
+  t.true(await s.move(user, newcomer))
+})
+
+history(
+  'a server that exits just after a restore and a room change has announced that restore',
+  2,
+  async (t, s, [a, b]) => {
+    const [first, user] = [await s.connect(a), await s.connect(a)]
+    for (const one of [first, user]) one.dial(b)
+    await s.run(5)
+    await s.join(user, 'a', 1)
+    await s.close(b, 15)
+    b.stop('left')
+    t.true(await s.move(user, a))
+  },
+)
+
+history(
+  'a client recovers if its server closes while the session is being requested',
+  2,
+  async (t, s, [a, b]) => {
+    const user = await s.connect(a)
+    s.fateOf = (_from, _to, topic) => (topic === 'sessions' ? 100 : 0)
+    a.later(20, () => a.shutDown())
+    t.true(await s.move(user, b))
+  },
+)
+
+// Waits for a silent server
+
+for (const [missed, waitMs] of [
+  [0, 500],
+  [1, 50],
+] as const) {
+  history(
+    `a check skips a silent server after ${waitMs} ms if the client has missed ${missed} packets`,
+    3,
+    async (t, s, [a, b, c]) => {
+      const user = await s.connect(a)
+      await s.close(a)
+      c.suspend('blocked', 3_000)
+      await s.emit(b, { count: missed })
+      const { time } = s
+      t.true(await s.move(user, b))
+      t.true(s.time - time < waitMs + 100)
+    },
+  )
+}
+
+history(
+  'a packet that the client has already does not cut the wait for a slow server short',
+  4,
+  async (t, s, [a, b, c, d]) => {
+    const user = await s.connect(a)
+    s.hold(a, b, c)
+    await s.emit(a)
+    t.true(await s.move(user, b))
+    await s.close(b)
+    await s.repair()
+    d.suspend('blocked', 300)
+    t.deepEqual([await s.move(user, c), s.verdict.offsetEvents], [true, 0])
+  },
+)
+
+history(
+  'after a late handover, a check waits for a slow server that has restored the version',
+  3,
+  async (t, s, [a, b, c]) => {
+    const user = await s.connect(a)
+    await s.close(a)
+    s.hold(c, b)
+    s.fateOf = (from, _to, topic) => (topic !== 'restored' ? 0 : from === c ? 4_000 : 200)
+    user.dial(c)
+    user.losePackets()
+    await s.run(700)
+    await s.join(user, 'a')
+    const newcomer = await s.start()
+    await s.emit(b)
+    t.true(await s.move(user, newcomer))
+  },
+)
+
+history(
+  'a check does not wait for a server that was silent before the handover',
+  4,
+  async (t, s, [a, b, c, d]) => {
+    const user = await s.connect(a)
+    s.partition(d)
+    await s.run(SUSPECTED_MS)
+    await s.close(a, 1_200)
+    await s.interrupt(user, c)
+    const { time } = s
+    t.true(await s.move(user, b))
+    t.true(s.time - time < 200)
+  },
+)
+
+history(
+  'a search waits for a slow server that has announced a restore of the session',
+  3,
+  async (t, s, [a, b, c]) => {
+    const user = await s.connect(a)
+    t.true(await s.move(user, b))
+    b.suspend('blocked', 800)
+    t.true(await s.move(user, c))
+  },
+)
+
+history(
+  'a search on a new server waits for a slow one if the offset names a closed server',
+  2,
+  async (t, s, [a, b]) => {
+    const user = await s.connect(a)
+    t.true(await s.move(user, b))
+    await s.close(a)
+    const newcomer = await s.start()
+    b.suspend('blocked', 800)
+    t.true(await s.move(user, newcomer))
+  },
+)
+
+history('a client of a crashed server waits only briefly for a silent one', 3, async (t, s, [a, b, c]) => {
+  const user = await s.connect(a)
+  a.crash()
+  await s.run(500)
+  c.suspend('blocked', 3_000)
+  const { time } = s
+  t.false(await s.move(user, b))
+  t.true(s.time - time < 400)
+})
 
 // Packets that predate a server
 
@@ -327,13 +495,13 @@ history(
   'a client gets a packet of the other side, although the handover of its first server was late',
   2,
   async (t, s, [a, sender]) => {
+    s.fateOf = (from, _to, topic) => (from === a && topic === 'copy' ? 'busy' : 0)
     await s.connect(a)
     s.partition(sender)
     const newcomer = await s.start(SUSPECTED_MS)
     const user = await s.connect(newcomer)
     await s.emit(sender)
     s.hold(newcomer, a)
-    s.fateOf = (_from, _to, topic) => (topic === 'copy' ? 'busy' : 0)
     await s.close(newcomer, 1_200)
     await s.heal()
     await s.run(2_000)
