@@ -82,13 +82,13 @@ function membership(session: Session, packet: Packet): 'always' | 'sometimes' | 
 
 /** Lists the packets that a session received twice, out of order, without being in their room, or not at all. */
 export function checkPackets(session: Session, packets: readonly Packet[]): string[] {
-  // A new server can learn late of an earlier packet, and then cannot tell that it predates a client.
-  const mayBeLate = (packet: Packet): boolean => {
-    const first = session.visits[0]?.host
-    if (first === undefined || packet.handledAt.has(first)) return false
-    const hasJoined = session.roomChanges.some(({ rooms }) => rooms.has(packet.room))
-    return hasJoined && (first.startedInFault || packet.wasUnderWayAt(first.startedAt))
-  }
+  // A new server can learn late of an earlier packet, and then cannot tell that it predates a client or its rooms.
+  const mayBeLate = (packet: Packet): boolean =>
+    session.roomChanges.some(({ rooms }) => rooms.has(packet.room)) &&
+    session.visits.some(({ host }, index) => {
+      const causes = [host.startedInFault, packet.wasUnderWayAt(host.startedAt)]
+      return !packet.handledAt.has(host) && (index === 0 ? causes.includes(true) : !causes.includes(false))
+    })
   const wrong: string[] = []
   const report = (what: string, { id, sender, room, sentAt }: Packet, at = 0): void =>
     void wrong.push(

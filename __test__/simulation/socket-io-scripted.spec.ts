@@ -343,6 +343,22 @@ history(
   },
 )
 
+history(
+  'a server that closes with an outdated view does not bring an old version back',
+  2,
+  async (t, s, [a, b]) => {
+    const user = await s.connect(a)
+    s.hold(b, a)
+    t.true(await s.move(user, b))
+    await s.join(user, 'a')
+    s.fateOf = (from, _to, topic) => (from === a && topic === 'servers' ? 4_000 : 0)
+    const newcomer = await s.start()
+    await s.close(b, 1_200)
+    await s.close(a, 3_000)
+    t.true(await s.move(user, newcomer))
+  },
+)
+
 // Waits for a silent server
 
 for (const [missed, waitMs] of [
@@ -592,7 +608,9 @@ history(
     await s.emit(sender)
     await s.close(sender)
     s.fateOf = (_from, _to, topic) => (topic === 'copy' ? 1_000 : 0)
-    const user = await s.connect(await s.start())
+    const newcomer = await s.start()
+    t.true(await s.move(await s.connect(a), newcomer))
+    const user = await s.connect(newcomer)
     t.deepEqual([await s.move(user, a), user.received], [true, 0])
   },
 )

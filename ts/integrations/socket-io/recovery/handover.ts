@@ -43,6 +43,8 @@ export class ClosedServer implements DeliveryOrder {
   readonly closedAt: number
   /** Whether the handover came directly, so that no other server has had it for much longer. */
   readonly isTimely: boolean
+  /** Whether its touched sessions may have been restored by a server that this one cannot query. */
+  isOutdated = false
   readonly first: number
   readonly end: number
   readonly #heard: PacketNumbers

@@ -29,6 +29,7 @@ export class Trail {
   readonly #log: PacketLog
   /** The position of the first packet after the replay. */
   readonly #connectedAt: number
+  readonly #isRecovered: boolean
   readonly #createdAt = performance.now()
   #positions: number[]
   #start: string | undefined
@@ -37,11 +38,12 @@ export class Trail {
   #earlier: TrailSection | undefined
 
   /** `start` is the offset with which the client connected, and `replayed` has the packets that it missed. */
-  constructor(log: PacketLog, start?: string, replayed: number[] = [], ahead?: ReadonlyMap<string, number>) {
+  constructor(log: PacketLog, start?: string, replayed?: number[], ahead?: ReadonlyMap<string, number>) {
     this.#log = log
     this.#connectedAt = log.end
     this.#start = start
-    this.#positions = replayed
+    this.#isRecovered = replayed !== undefined
+    this.#positions = replayed ?? []
     this.ahead = ahead
     this.recordRoomChange()
   }
@@ -99,6 +101,7 @@ export class Trail {
       stableOffset: this.#stableOffset,
       earlier: this.#earlier,
       end: this.#log.end,
+      blindMs: this.#isRecovered || this.#log.knowsEarlierSenders ? undefined : this.#log.lookBackMs,
       // A sender that this server has not heard of for so long has closed, and its packets have expired.
       ahead: [...(this.ahead ?? [])].filter(([server]) => !isOld || this.#log.knows(server)),
     }
@@ -167,6 +170,6 @@ export function describeSession(
     lost,
     had: [...had],
     latest: [...order.latest(), ...trail.ahead],
-    uptimeMs: performance.now() - order.heardSince,
+    uptimeMs: performance.now() - order.heardSince - (trail.blindMs ?? 0),
   }
 }
