@@ -4,6 +4,7 @@ import { createHandover } from '../../ts/integrations/socket-io/recovery/handove
 import { PacketLog } from '../../ts/integrations/socket-io/recovery/packet-log.js'
 import { Recovery } from '../../ts/integrations/socket-io/recovery/recovery.js'
 import { SessionStore } from '../../ts/integrations/socket-io/recovery/session-store.js'
+import { Trail } from '../../ts/integrations/socket-io/recovery/trail.js'
 import {
   type DisconnectedSession,
   offsetOf,
@@ -17,7 +18,7 @@ performance.now = () => now
 
 const ALL = { rooms: [], except: [] }
 
-/** A server's log and sessions. Its clients have no trail, so each resumes right after its offset. */
+/** A server's log and sessions. Its clients have empty trails, so each resumes right after its offset. */
 class Server {
   readonly reached: unknown[] = []
   readonly log: PacketLog
@@ -33,7 +34,7 @@ class Server {
   }
 
   persist(saved: DisconnectedSession['session']): void {
-    this.store.save(saved, { positions: [], stableFrom: 0, end: this.log.end, ahead: [] })
+    this.store.save(saved, { ...new Trail(this.log).save(), stableFrom: 0 })
   }
 
   handOver(to: Server, count?: number): void {
