@@ -85,7 +85,7 @@ inNamespaces('a lock has one holder when an address is reused or firewalls rejec
     [],
     output,
   )
-  t.is(steps.length, 5)
+  t.is(steps.length, 7)
   t.is(code, 0)
 })
 

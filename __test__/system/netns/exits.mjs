@@ -2,6 +2,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { temporary } from '../../../scripts/build/tools.mjs'
 import { ask, MemberProcess, nodeCommand } from '../../support/member-process.mjs'
 import { check } from '../../support/until.mjs'
 import { PORT } from './lab.mjs'
@@ -27,6 +28,27 @@ async function threeAndASpare(lab) {
   await sleep(SETTLE_MS)
   check('token' in (await all[2].call('hold', 'key')), 'no lock before the fault')
   return all
+}
+
+/** Starts a server with storage, and on another machine a worker without, at a random port. The server then leaves, and the worker holds `key`. */
+async function workerWithoutServer(lab) {
+  lab.connect({ m1: { lan: [`${ip(1)}/24`] }, m2: { lan: [`${ip(2)}/24`] } })
+  const start = async (machine, options) => {
+    const name = `${machine}-${lab.members.size}`
+    const member = new MemberProcess(name, [...lab.launcher(machine), ...LOCKER])
+    lab.members.set(name, member)
+    const { address } = await member.call('start', { seeds: seeds(1), ...options })
+    return Object.assign(member, { port: address.split(':')[1] })
+  }
+  const storage = { path: temporary('server') }
+  const startServer = () => start('m1', { bind: `0.0.0.0:${PORT}`, storage })
+  const startWorker = () => start('m2', { bind: '0.0.0.0:0' })
+  const [server, worker] = [await startServer(), await startWorker()]
+  await ask([server, worker], 'ready', 2)
+  check('token' in (await worker.call('hold', 'key')), 'no lock before the stop')
+  await sleep(SETTLE_MS)
+  await server.call('leave')
+  return { worker, startServer, startWorker }
 }
 
 export const exits = {
@@ -108,6 +130,30 @@ export const exits = {
     lab.filter('m2', 'icmp type destination-unreachable drop')
     await boot('after')
     check('token' in (await survivor.call('hold', 'key', 90_000)), 'locks did not resume')
+  },
+
+  async 'exit: a worker without storage stops last, and returns at another port'(lab) {
+    const { worker, startServer, startWorker } = await workerWithoutServer(lab)
+    await worker.call('leave')
+    const server = await startServer()
+    await startWorker()
+    check('token' in (await server.call('hold', 'key', 30_000)), 'locks did not resume')
+  },
+
+  async 'exit: a worker without storage runs behind a firewall, beside a new worker'(lab) {
+    const { worker, startServer, startWorker } = await workerWithoutServer(lab)
+    const rejects = (match) => [
+      `meta l4proto tcp ${match} reject with tcp reset`,
+      `meta l4proto udp ${match} reject`,
+    ]
+    lab.filter('m1', ...rejects(`th sport ${worker.port}`))
+    lab.filter('m2', ...rejects(`th dport ${worker.port}`))
+    const members = [await startServer(), await startWorker()]
+    for (const { code } of await ask(members, 'hold', 'key', 14_000))
+      check(code !== undefined, 'a restarted member got a lock that is held')
+    check(await worker.call('holds', 'key'), 'the worker lost its lock')
+    lab.heal()
+    check('token' in (await members[0].call('hold', 'other')), 'no lock after the firewalls have opened')
   },
 
   async 'exit: firewalls reject a newcomer'(lab) {

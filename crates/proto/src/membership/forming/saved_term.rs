@@ -118,6 +118,12 @@ impl SavedTermWait {
     }
 }
 
+/// A live peer on the machine that has this address.
+fn neighbor_of(View { roster, .. }: &View<'_>, address: SocketAddr) -> Option<MemberId> {
+    let mut peers = roster.live_profiles().filter(|peer| peer.id != roster.my_id() && !peer.is_forwarded());
+    peers.find(|peer| peer.address.ip() == address.ip()).map(|peer| peer.id)
+}
+
 impl Forming {
     /// The saved voters that keep this member from bootstrapping a group, because they may still be granting locks.
     pub fn awaited_saved_voters(&self, view: &View<'_>, locks: &Locks) -> Vec<MemberId> {
@@ -149,10 +155,15 @@ impl Forming {
         if cx.now.mono >= self.saved_term.check_at {
             self.saved_term.check_at = cx.now.mono + CHECK_INTERVAL;
             let addresses = awaited.iter().filter_map(|id| Some(self.saved_term.record_of(*id)?.address));
-            for at in addresses.filter(|at| trusts_refusal(&cx.view, *at)) {
+            let (local, remote): (Vec<_>, Vec<_>) = addresses.partition(|at| trusts_refusal(&cx.view, *at));
+            for at in local {
                 let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
                 cx.actions.push(Action::CheckPorts(check));
             }
+            // Closed ports count only on the voter's own machine, whose members may have no saved term.
+            let neighbors =
+                BTreeSet::from_iter(remote.into_iter().filter_map(|at| neighbor_of(&cx.view, at)));
+            neighbors.into_iter().for_each(|to| self.report_saved_term(cx, to));
             // Members of 37a6c6ef report their directories only in SAVED_VOTERS.
             for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
                 self.report_saved_voters(cx, to, true);
@@ -161,7 +172,7 @@ impl Forming {
         true
     }
 
-    /// Tells a member that searches for a group what the directories say, unless this member knows a working group.
+    /// Tells a peer what the directories say, unless this member knows a working group.
     pub fn report_saved_term(&self, cx: &mut Context<'_>, to: MemberId) {
         let has_news = self.saved_term.newest.is_some() || !self.saved_term.predecessors.is_empty();
         if has_news && cx.locks.lacks_group_at(cx.at()) {
