@@ -89,5 +89,5 @@ test('force-leave warns and works with a member that has no preview', async (t) 
   const HEARSAY_HTTP = `127.0.0.1:${(server.address() as AddressInfo).port}`
   const { code, stderr } = await hearsay(['force-leave', 'a'], { HEARSAY_HTTP })
   t.is(code, 0)
-  t.regex(stderr, /two holders/)
+  t.regex(stderr, /^warning: could not check whether a is a voter.*two holders\n$/)
 })

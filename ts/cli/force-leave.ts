@@ -1,5 +1,5 @@
 import { plain } from '../common/plain.js'
-import { describeForceLeaveRisk } from '../health/force-leave.js'
+import { FORCE_LEAVE_RISK } from '../health/force-leave.js'
 import { CommandFailed } from './args.js'
 import { type Client, ErrorResponse, pathWithSegment } from './client.js'
 import type { Command } from './command.js'
@@ -11,7 +11,7 @@ async function fetchWarning(client: Client, path: string, name: string): Promise
   } catch (error) {
     // A member of the previous release has no preview, and a custom `authorize` may allow only the POST.
     if (error instanceof ErrorResponse && [403, 405].includes(error.status))
-      return describeForceLeaveRisk(name)
+      return `could not check whether ${name} is a voter or has exited: ${FORCE_LEAVE_RISK}`
     throw error
   }
 }

@@ -17,8 +17,9 @@ interface ClusterView {
 export const forceLeaveAdvice = (name: string): string =>
   `Only if its process has stopped, because a lock can otherwise have two holders: hearsay force-leave ${quoteForShell(name)}`
 
-export const describeForceLeaveRisk = (name: string): string =>
-  `no member saw ${name} exit, and locks may depend on it: if it still runs, for example behind a partition, a lock can have two holders`
+/** The end of a warning about a member that may be a voter. */
+export const FORCE_LEAVE_RISK =
+  'if it still runs, for example behind a partition, a lock can have two holders'
 
 /** Returns a warning if `forceLeave(name)` would remove a voter that may still be running, and otherwise `null`. */
 export function forceLeaveWarning(cluster: ClusterView, name: string): string | null {
@@ -36,5 +37,7 @@ export function forceLeaveWarning(cluster: ClusterView, name: string): string | 
       : code === 'no-lock-quorum' &&
         voters.length === 0 &&
         (member === undefined || String(evidence.detail).includes(name))
-  return isSilentVoter || cluster.health().problems.some(mayVote) ? describeForceLeaveRisk(name) : null
+  return isSilentVoter || cluster.health().problems.some(mayVote)
+    ? `no member saw ${name} exit, and locks may depend on it: ${FORCE_LEAVE_RISK}`
+    : null
 }
