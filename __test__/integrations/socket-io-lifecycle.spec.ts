@@ -453,6 +453,33 @@ test('a server opens no namespace for another that a function parent may guard, 
   t.deepEqual([...far.io._nsps.keys()], ['/', '/open-1'])
 })
 
+test('a namespace that reopens during its handover handles a server-side event once', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const near = await server(t, createAdapter(a, PATIENT), { cleanupEmptyChildNamespaces: true })
+  const far = await server(t, createAdapter(b, PATIENT))
+  const handlers: number[] = []
+  let opened = 0
+  near.io.of(/^\/team-/)
+  near.io.on('new_namespace', (namespace) => {
+    const generation = ++opened
+    namespace.on('ring', () => handlers.push(generation))
+  })
+  const sender = far.io.of('/team-1')
+  const socket = await client(t, `${near.url}/team-1`)
+  const { recovery } = near.io.of('/team-1').adapter as HearsayAdapter
+  const handover = deferred<void>()
+  Object.assign(recovery as object, { handOver: () => handover.promise })
+  socket.disconnect()
+  await until(() => !near.io._nsps.has('/team-1'))
+  await client(t, `${near.url}/team-1`)
+  await until(async () => (await sender.adapter.serverCount()) === 3)
+  sender.serverSideEmit('ring')
+  await sender.fetchSockets()
+  handover.resolve()
+  t.deepEqual(handlers, [2])
+})
+
 test('a server opens no namespace for another until clients can reach it', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]

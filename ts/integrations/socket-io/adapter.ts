@@ -135,7 +135,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       namespace: this.nsp.name,
       timeoutMs: this.#requestsTimeoutMs,
       hub: () => this.#hub?.recovery,
-      isRemoved: () => this.nsp.server._nsps.get(this.nsp.name) !== this.nsp,
+      isRemoved: () => this.#isRemoved,
       isRunning: (uid) => this.#servers.running.has(uid),
       hasClosed: (uid) => this.#servers.hasClosed(uid),
       peers: () => this.#servers.recoveryPeers(),
@@ -197,6 +197,11 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   get isClosing(): boolean {
     return this.#closing !== undefined
+  }
+
+  /** Whether Socket.IO has removed this namespace, as `cleanupEmptyChildNamespaces` does. */
+  get #isRemoved(): boolean {
+    return this.nsp.server._nsps.get(this.nsp.name) !== this.nsp
   }
 
   override close(): Promise<void> {
@@ -516,6 +521,8 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       return
     }
     if (this.isClosed) return
+    // The namespace may have reopened during the handover, and its listeners must run only once.
+    if (type === MessageType.SERVER_SIDE_EMIT && this.isClosing && this.#isRemoved) return
     if (this.#isEmitOnly) {
       this.#decline(message)
       return
