@@ -189,6 +189,16 @@ for (const isChecked of [true, false]) {
   )
 }
 
+history('a crash costs no session of a later handover', 4, async (t, s, [a, b, c, d]) => {
+  const user = await s.connect(a)
+  d.crash()
+  await s.run(1_500)
+  await s.interrupt(user, b)
+  await s.close(b)
+  await s.close(a)
+  t.true(await s.move(user, c))
+})
+
 history(
   'two servers that have requested a version from each other do not forward the request for ever',
   3,

@@ -45,19 +45,25 @@ export class ClosedServer implements DeliveryOrder {
   readonly isTimely: boolean
   /** Whether its touched sessions may have been restored by a server that this one cannot query. */
   isOutdated = false
+  /** The other servers that it counted when it closed. Undefined if the handover was forwarded. */
+  readonly peers: readonly string[] | undefined
   readonly first: number
   readonly end: number
   readonly #heard: PacketNumbers
   readonly #latest: PacketNumbers
   readonly #order: SessionHandover['order']
 
-  constructor({ server, heard, order, first, uptimeMs, ageMs = 0 }: SessionHandover, isTimely: boolean) {
+  constructor(
+    { server, heard, order, first, uptimeMs, peers, ageMs = 0 }: SessionHandover,
+    isTimely: boolean,
+  ) {
     const now = performance.now()
     const senders = new Set(order.map(([index]) => index))
     this.server = server
     this.heardSince = now - uptimeMs
     this.closedAt = now - ageMs
     this.isTimely = isTimely
+    this.peers = peers
     this.first = first
     this.end = first + order.length
     this.#heard = heard
