@@ -114,7 +114,8 @@ async function merkle(count) {
   }
   const [tree, peer] = [ours(), await okra()]
   let n = 0
-  const next = () => (n = (n + 7_919) % count)
+  // `n` is also the value, and never repeats: writing the same value again would change no hash.
+  const next = () => (++n * 7_919) % count
   const size = count.toLocaleString('en')
   return {
     [`build a Merkle tree of ${size} keys, per key`]: {
