@@ -109,7 +109,10 @@ test('a burst of hits after an outage adds the locally counted hits once', async
   for (let n = 1; n <= 5; n++) t.is(await hits(a, key), n)
   await hits(b, probe)
   tc.heal()
-  await until(() => a.get?.(probe))
+  // The background report of the local hits can time out meanwhile, and the caller then skips the owner again.
+  await until(
+    async () => (await a.get?.(probe)) && !responsivenessOf(caller).isOverdue('rateLimit', owner.self.name),
+  )
 
   await Promise.all(Array.from({ length: 10 }, () => hits(a, key)))
   t.is((await b.get?.(key))?.totalHits, 1 + 5 + 10)
