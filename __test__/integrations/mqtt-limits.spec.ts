@@ -14,6 +14,7 @@ import {
 } from '../../ts/integrations/mqemitter.js'
 import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { seeded } from '../support/seeded.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
@@ -78,6 +79,20 @@ async function publish({ login }: Broker, payloads: string[], retain = false): P
   for (const payload of payloads)
     await Promise.race([client.publishAsync('t', payload, { qos: 2, retain }), closed])
   await client.endAsync()
+}
+
+/** Brokers cannot order two connections of the same millisecond, and close both. */
+const nextMilliseconds = (): Promise<void> => sleep(5)
+
+/** Collects the payloads of the messages that a broker's emitter delivers. */
+function collect({ aedes }: Broker, filter: string): string[] {
+  const payloads: string[] = []
+  const listener = ({ payload }: { payload: unknown }, done: () => void): void => {
+    payloads.push(`${payload}`)
+    done()
+  }
+  aedes.subscribe(filter, listener, () => {})
+  return payloads
 }
 
 staggerTests()
@@ -235,6 +250,7 @@ test('a client keeps its new will when its previous broker closes the old connec
   })
   for (let i = 0; i < 5; i++) {
     const old = await a.login(`moves ${i}`, will('old'))
+    await nextMilliseconds()
     await Promise.all([once(old as never, 'close'), b.login(`moves ${i}`, will('new'))])
   }
   const wills = async (): Promise<string> =>
@@ -248,6 +264,50 @@ test('a client keeps its new will when its previous broker closes the old connec
   for (const key of state.keys({ prefix: 'w/' })) state.delete(key)
   await until(async () => (await wills()) === 'new,new,new,new,new')
   t.is(await wills(), 'new,new,new,new,new')
+})
+
+test('a client that changes brokers faster than their messages keeps its newest connection', async (t) => {
+  const tc = await createPatientCluster(3)
+  t.teardown(() => tc[Symbol.asyncDispose]())
+  const all = await Promise.all(tc.clusters.map((cluster) => broker(t, cluster)))
+  const last = all[2] as Broker
+  const [announced, wills] = [collect(last, '$SYS/+/new/clients'), collect(last, 'gone')]
+  tc.delay(150)
+  const clients: MqttClient[] = []
+  for (const [i, { login }] of all.entries()) {
+    clients.push(await login('moves', { will: { topic: 'gone', payload: Buffer.from(`${i}`) } }))
+    await nextMilliseconds()
+  }
+  await until(() => announced.length >= 3 && wills.length >= 2)
+  tc.heal()
+  t.deepEqual(
+    all.map(({ aedes }) => aedes.connectedClients),
+    [0, 0, 1],
+  )
+  await until(async () => `${(await last.persistence.getWill({ id: 'moves' }))?.payload}` === '2')
+  t.deepEqual(wills.sort(), ['0', '1'])
+  t.deepEqual(announced, ['moves', 'moves', 'moves'], 'the application hears of each connection once')
+  t.true(clients[2]?.connected)
+})
+
+test('a client has one connection, and can change brokers, although a clock is an hour ahead', async (t) => {
+  const [a, b] = await brokers(t)
+  const announced = collect(b, '$SYS/+/new/clients')
+  const connectedAt = Date.now() + 3_600_000
+  new HearsayEmitter(b.cluster).emit({ topic: '$SYS/ahead/new/clients', payload: 'other', connectedAt })
+  await until(() => announced.length === 1)
+  const announcedAtA = collect(a, '$SYS/+/new/clients')
+  await b.login('moves')
+  await until(() => announcedAtA.includes('moves'))
+
+  // A broker that has heard of no connection yet takes its own for the older one, and closes it once.
+  const late = await broker(t, a.cluster)
+  await late.login('moves')
+  await until(() => late.aedes.connectedClients === 0)
+  t.is(b.aedes.connectedClients, 1)
+  await late.login('moves')
+  await until(() => b.aedes.connectedClients === 0)
+  t.is(late.aedes.connectedClients, 1)
 })
 
 test('a malformed packet from another broker is dropped without disconnecting subscribers', async (t) => {

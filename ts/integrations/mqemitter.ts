@@ -12,12 +12,14 @@ import { attempt } from '../common/errors.js'
 import { isBuffer, isRecord, isString, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import type { FirstUse } from '../first-use.js'
+import { limitReporterOf } from '../internals.js'
 import type { Sent } from '../messages/publisher.js'
 import type { Namespace } from '../namespace.js'
 import { type Channel, channelOn } from './common/channel.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler } from './common/parts.js'
 import { values } from './common/values.js'
 import { pendingReplications, retainedListeners } from './mqtt/persistence.js'
+import { Takeovers } from './mqtt/takeovers.js'
 
 export { HearsayPersistence, type PersistenceOptions } from './mqtt/persistence.js'
 
@@ -26,6 +28,8 @@ checkVersion('mqemitter')
 const MESSAGES_TOPIC = 'messages'
 /** Topic of messages that are too large for one broadcast and are sent in parts. */
 const PARTS_TOPIC = 'parts'
+/** Topic on which a broker repeats the announcement of an MQTT connection. */
+const TAKEOVERS_TOPIC = 'takeovers'
 
 /** Options of a {@link HearsayEmitter}. All except `name` are those of MQEmitter. */
 export interface EmitterOptions {
@@ -61,6 +65,9 @@ function isMessage(value: unknown): value is Message {
   return brokerId === undefined || (cmd === 'publish' && (qos === 0 || qos === 1 || qos === 2))
 }
 
+/** A message with the ID of its emitter. */
+const isEnvelope = tupleOf<[string, Message]>(isString, isMessage)
+
 /** MQEmitter is declared as a function, but also works as a constructor. */
 const LocalEmitter: new (options?: object) => MQEmitter & { closed: boolean } = mqemitter as never
 
@@ -81,6 +88,11 @@ export class HearsayEmitter extends LocalEmitter {
   /** Sent with each message, so that this emitter can skip its own broadcasts. */
   readonly #id: string = randomUUID()
   readonly #separator: string
+  readonly #takeovers: Takeovers = new Takeovers(
+    (announcement) =>
+      attempt(() => this.#channel.running?.space.broadcast(TAKEOVERS_TOPIC, [this.#id, announcement])),
+    (name, max) => this.#channel.running && limitReporterOf(this.#channel.running.cluster)(name, max),
+  )
 
   /** Creates an emitter that works until `close`, or until the member stops. */
   constructor(cluster: ClusterSource, options: EmitterOptions = {}) {
@@ -92,9 +104,9 @@ export class HearsayEmitter extends LocalEmitter {
   }
 
   /** Adds a listener. If the cluster starts on first use, the first listener starts it. */
-  override on(...args: Parameters<MQEmitter['on']>): this {
+  override on(...[topic, listener, done]: Parameters<MQEmitter['on']>): this {
     if (this.#cleanups.length === 1 && !this.closed) this.#cleanups.push(this.#channel.listen(() => () => {}))
-    super.on(...args)
+    super.on(topic, this.#takeovers.guard(topic, listener), done)
     return this
   }
 
@@ -107,13 +119,12 @@ export class HearsayEmitter extends LocalEmitter {
       super.emit(message)
     }
     const cleanups = [
-      inbound.subscribe(
-        MESSAGES_TOPIC,
-        tupleOf<[string, Message]>(isString, isMessage),
-        ([from, message], sender) => {
-          if (from !== this.#id) receive(message, sender.from)
-        },
-      ),
+      inbound.subscribe(MESSAGES_TOPIC, isEnvelope, ([from, message], sender) => {
+        if (from !== this.#id) receive(message, sender.from)
+      }),
+      inbound.subscribe(TAKEOVERS_TOPIC, isEnvelope, ([from, message]) => {
+        if (from !== this.#id) this.#takeovers.handleRepeat(message)
+      }),
       inbound.subscribe(PARTS_TOPIC, isPart, (part, sender) => {
         const whole = part[0] === this.#id ? undefined : parts.add(part)
         if (whole === undefined) return
@@ -147,7 +158,7 @@ export class HearsayEmitter extends LocalEmitter {
   #emit(space: Namespace, message: Message, callback: (error?: Error) => void): void {
     let sent: Sent
     try {
-      sent = this.#send(space, message)
+      sent = this.#send(space, this.#takeovers.stamp(message))
     } catch (error) {
       callback(error as Error)
       return

@@ -1,0 +1,86 @@
+import { BoundedMap } from '../../common/bounded.js'
+import { isCount } from '../../common/shapes.js'
+import { epochMs } from '../../common/timers.js'
+
+/** The topic filter on which aedes hears of connections, and closes its own with the same client ID. */
+const CONNECTS_FILTER = '$SYS/+/new/clients'
+/** Name of that listener. The application's listeners on the same filter must get every announcement. */
+const LISTENER_NAME = 'closeSameClients'
+const ANNOUNCEMENT_TOPIC = /^\$SYS\/[^/]+\/(new|disconnect)\/clients$/
+const CONNECTIONS_MAX = 1_000_000
+
+/** A message of the emitter. In aedes's announcement of a connection, the payload is the client ID. */
+interface Announcement {
+  topic: string
+  payload?: unknown
+  /** In milliseconds since the Unix epoch, but later than all announcements that its sender had received. */
+  connectedAt?: unknown
+}
+
+type Listener = (message: Announcement, done: () => void) => void
+
+/**
+ * Keeps a late announcement of a client's previous connection from closing its current one.
+ *
+ * aedes assumes that each announcement is newer than its own connection. A client that changes brokers can be
+ * faster than the broadcast, so both brokers would close their connection and publish its will.
+ */
+export class Takeovers {
+  /** The announcements of this broker's connections, by client ID. */
+  readonly #connections: BoundedMap<string, { topic: string; connectedAt: number }>
+  readonly #repeat: (announcement: Announcement) => void
+  #closeOlder: Listener | undefined
+  #latestAt = 0
+
+  /** `repeat` sends an announcement to `handleRepeat` of the other brokers. */
+  constructor(
+    repeat: (announcement: Announcement) => void,
+    reportLimit: (name: string, max: number) => void,
+  ) {
+    this.#connections = new BoundedMap(CONNECTIONS_MAX, {
+      evicted: () => reportLimit('ordered MQTT connections', CONNECTIONS_MAX),
+    })
+    this.#repeat = repeat
+  }
+
+  /** Returns the listener to register in place of this one. Only the listener of aedes is replaced. */
+  guard(filter: string, listener: Listener): Listener {
+    if (filter !== CONNECTS_FILTER || listener?.name !== LISTENER_NAME) return listener
+    const guarded: Listener = (announcement, done) => {
+      if (this.#keepsConnection(announcement)) done()
+      else listener(announcement, done)
+    }
+    this.#closeOlder = guarded
+    return guarded
+  }
+
+  /** Tracks a message that this process emits, and returns the copy for the other brokers. */
+  stamp(message: Announcement): Announcement {
+    const { topic, payload } = message
+    const kind = this.#closeOlder && ANNOUNCEMENT_TOPIC.exec(topic)?.[1]
+    if (kind === 'disconnect') this.#connections.delete(`${payload}`)
+    if (kind !== 'new') return message
+    const connectedAt = Math.max(epochMs(), this.#latestAt + 1)
+    this.#connections.set(`${payload}`, { topic, connectedAt })
+    return { ...message, connectedAt }
+  }
+
+  /** Passes a repeated announcement to aedes alone, so that the application hears of a connection once. */
+  handleRepeat(announcement: Announcement): void {
+    if (ANNOUNCEMENT_TOPIC.test(announcement.topic)) this.#closeOlder?.(announcement, () => {})
+  }
+
+  #keepsConnection({ payload, connectedAt }: Announcement): boolean {
+    // This process's announcements have no time, and neither have those of 37a6c6ef.
+    if (!isCount(connectedAt)) return false
+    this.#latestAt = Math.max(this.#latestAt, connectedAt)
+    const own = this.#connections.get(`${payload}`)
+    if (own === undefined || own.connectedAt <= connectedAt) {
+      this.#connections.delete(`${payload}`)
+      return false
+    }
+    // The sender may have missed this connection, for example if it started later and its clock is behind.
+    this.#repeat({ ...own, payload })
+    return true
+  }
+}
