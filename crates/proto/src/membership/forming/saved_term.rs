@@ -4,7 +4,7 @@
 //! directory proves. The initiator needs an answer from every live member anyway, so it decides for all.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use hearsay_locks::Locks;
@@ -12,8 +12,10 @@ use hearsay_locks::types::{LockRule, VotedTerms};
 
 use super::first_lock::trusts_refusal;
 use super::{Action, Context, Forming, View};
+use crate::rng::Rng;
 use crate::shared::member::{Liveness, MemberId};
 use crate::shared::output::SeedCheck;
+use crate::shared::roster::Roster;
 use crate::shared::saved_rows::{SavedPeer, Write};
 use crate::shared::wire::{Message, ProcessRecord, SAVED_EXITS_MAX, SavedTerm, VoterRecord};
 use crate::time::Mono;
@@ -118,10 +120,12 @@ impl SavedTermWait {
     }
 }
 
-/// A live peer on the machine that has this address.
-fn neighbor_of(View { roster, .. }: &View<'_>, address: SocketAddr) -> Option<MemberId> {
-    let mut peers = roster.live_profiles().filter(|peer| peer.id != roster.my_id() && !peer.is_forwarded());
-    peers.find(|peer| peer.address.ip() == address.ip()).map(|peer| peer.id)
+/// A live peer on the machine that has this IP address. The choice is random, because members of 37a6c6ef check no
+/// ports for another.
+fn pick_neighbor(roster: &Roster, rng: &mut Rng, ip: IpAddr) -> Option<MemberId> {
+    let is_there =
+        |id| roster.profile(id).is_some_and(|peer| !peer.is_forwarded() && peer.address.ip() == ip);
+    roster.pick(rng, 1, is_there).pop()
 }
 
 impl Forming {
@@ -161,9 +165,11 @@ impl Forming {
                 cx.actions.push(Action::CheckPorts(check));
             }
             // Closed ports count only on the voter's own machine, whose members may have no saved term.
-            let neighbors =
-                BTreeSet::from_iter(remote.into_iter().filter_map(|at| neighbor_of(&cx.view, at)));
-            neighbors.into_iter().for_each(|to| self.report_saved_term(cx, to));
+            for ip in BTreeSet::from_iter(remote.iter().map(SocketAddr::ip)) {
+                if let Some(to) = pick_neighbor(cx.view.roster, cx.rng, ip) {
+                    self.report_saved_term(cx, to);
+                }
+            }
             // Members of 37a6c6ef report their directories only in SAVED_VOTERS.
             for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
                 self.report_saved_voters(cx, to, true);
@@ -191,5 +197,41 @@ impl Forming {
         saved.record_exits(&report.exited);
         let voters = saved.voters();
         saved.left.extend(report.left.iter().filter(|id| voters.contains(id)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::shared::member::{Generation, Incarnation, Member, Profile, Tags};
+    use crate::shared::record::RecordHasher;
+    use crate::time::{Now, Wall};
+
+    fn member(id: u8, host: u8) -> Member {
+        let profile = Profile {
+            name: Arc::from(id.to_string()),
+            generation: Generation(1),
+            id: MemberId(id.into()),
+            revision: 0,
+            address: SocketAddr::from(([10, 0, 0, host], id.into())),
+            tags: Tags::new(),
+        };
+        Member { profile: Arc::new(profile), incarnation: Incarnation(0), liveness: Liveness::Alive }
+    }
+
+    #[test]
+    fn repeated_checks_ask_every_peer_on_the_machine_and_no_other() {
+        let mut roster =
+            Roster::new(RecordHasher::new("test"), member(1, 1), 7, 64, Duration::from_secs(100));
+        for id in 2..=40 {
+            roster.merge(Now { mono: Mono(1_000), wall: Wall(1_000_000_000) }, &member(id, id % 10));
+        }
+        let mut rng = Rng::from_number(1);
+        let mut pick = |host| pick_neighbor(&roster, &mut rng, IpAddr::from([10, 0, 0, host]));
+        let asked = BTreeSet::from_iter((0..50).filter_map(|_| pick(1)));
+        assert_eq!(asked, BTreeSet::from([11, 21, 31].map(MemberId)));
+        assert_eq!(pick(99), None);
     }
 }
