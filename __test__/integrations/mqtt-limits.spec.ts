@@ -293,21 +293,33 @@ test('a client that changes brokers faster than their messages keeps its newest 
 test('a client has one connection, and can change brokers, although a clock is an hour ahead', async (t) => {
   const [a, b] = await brokers(t)
   const announced = collect(b, '$SYS/+/new/clients')
-  const connectedAt = Date.now() + 3_600_000
-  new HearsayEmitter(b.cluster).emit({ topic: '$SYS/ahead/new/clients', payload: 'other', connectedAt })
-  await until(() => announced.length === 1)
   const announcedAtA = collect(a, '$SYS/+/new/clients')
+  const connectedAt = Date.now() + 3_600_000
+  new HearsayEmitter(b.cluster).emit({ topic: '$SYS/ahead/new/clients', payload: 'moves', connectedAt })
+  await until(() => announced.length === 1)
   await b.login('moves')
-  await until(() => announcedAtA.includes('moves'))
+  await b.login('other')
+  await until(() => announcedAtA.length === 3)
 
-  // A broker that has heard of no connection yet takes its own for the older one, and closes it once.
   const late = await broker(t, a.cluster)
-  await late.login('moves')
-  await until(() => late.aedes.connectedClients === 0)
-  t.is(b.aedes.connectedClients, 1)
-  await late.login('moves')
-  await until(() => b.aedes.connectedClients === 0)
-  t.is(late.aedes.connectedClients, 1)
+  const sharesEmitter = await Aedes.createBroker({
+    mq: late.persistence.broker?.mq,
+    persistence: new HearsayPersistence(a.cluster),
+  })
+  t.teardown(() => new Promise<void>((resolve) => sharesEmitter.close(resolve)))
+  const brokersOf = (id: string): string[] =>
+    Object.entries({ b, late }).flatMap(([name, { persistence }]) =>
+      persistence.broker?.clients?.[id] ? [name] : [],
+    )
+  const move = async (id: string): Promise<string[]> => {
+    await nextMilliseconds()
+    await late.login(id)
+    await until(() => brokersOf(id).length < 2)
+    return brokersOf(id)
+  }
+  t.deepEqual(await move('other'), ['late'], 'the wrong time affects only its own client')
+  t.deepEqual(await move('moves'), ['b'], 'a new broker takes its connection for the older one')
+  t.deepEqual(await move('moves'), ['late'])
 })
 
 test('a malformed packet from another broker is dropped without disconnecting subscribers', async (t) => {

@@ -13,7 +13,7 @@ const CONNECTIONS_MAX = 1_000_000
 interface Announcement {
   topic: string
   payload?: unknown
-  /** In milliseconds since the Unix epoch, but later than all announcements that its sender had received. */
+  /** In milliseconds since the Unix epoch, but later than the client's announcements that its sender had received. */
   connectedAt?: unknown
 }
 
@@ -28,18 +28,20 @@ type Listener = (message: Announcement, done: () => void) => void
 export class Takeovers {
   /** The announcements of this broker's connections, by client ID. */
   readonly #connections: BoundedMap<string, { topic: string; connectedAt: number }>
+  /** Announced times that this clock has not passed yet, by client ID, so that a wrong one affects no other. */
+  readonly #futureTimes: BoundedMap<string, number>
   readonly #repeat: (announcement: Announcement) => void
-  #closeOlder: Listener | undefined
-  #latestAt = 0
+  /** One for each broker that uses the emitter. */
+  readonly #listeners: Listener[] = []
 
   /** `repeat` sends an announcement to `handleRepeat` of the other brokers. */
   constructor(
     repeat: (announcement: Announcement) => void,
     reportLimit: (name: string, max: number) => void,
   ) {
-    this.#connections = new BoundedMap(CONNECTIONS_MAX, {
-      evicted: () => reportLimit('ordered MQTT connections', CONNECTIONS_MAX),
-    })
+    const evicted = (): void => reportLimit('ordered MQTT connections', CONNECTIONS_MAX)
+    this.#connections = new BoundedMap(CONNECTIONS_MAX, { evicted })
+    this.#futureTimes = new BoundedMap(CONNECTIONS_MAX, { evicted })
     this.#repeat = repeat
   }
 
@@ -50,33 +52,40 @@ export class Takeovers {
       if (this.#keepsConnection(announcement)) done()
       else listener(announcement, done)
     }
-    this.#closeOlder = guarded
+    this.#listeners.push(guarded)
     return guarded
   }
 
   /** Tracks a message that this process emits, and returns the copy for the other brokers. */
   stamp(message: Announcement): Announcement {
-    const { topic, payload } = message
-    const kind = this.#closeOlder && ANNOUNCEMENT_TOPIC.exec(topic)?.[1]
-    if (kind === 'disconnect') this.#connections.delete(`${payload}`)
-    if (kind !== 'new') return message
-    const connectedAt = Math.max(epochMs(), this.#latestAt + 1)
-    this.#connections.set(`${payload}`, { topic, connectedAt })
+    const kind = this.#listeners.length > 0 && ANNOUNCEMENT_TOPIC.exec(message.topic)?.[1]
+    if (!kind) return message
+    const [client, topic] = [`${message.payload}`, message.topic.replace('/disconnect/', '/new/')]
+    if (kind === 'disconnect') {
+      if (this.#connections.get(client)?.topic === topic) this.#connections.delete(client)
+      return message
+    }
+    const connectedAt = Math.max(epochMs(), (this.#futureTimes.get(client) ?? 0) + 1)
+    this.#connections.set(client, { topic, connectedAt })
     return { ...message, connectedAt }
   }
 
   /** Passes a repeated announcement to aedes alone, so that the application hears of a connection once. */
   handleRepeat(announcement: Announcement): void {
-    if (ANNOUNCEMENT_TOPIC.test(announcement.topic)) this.#closeOlder?.(announcement, () => {})
+    if (!ANNOUNCEMENT_TOPIC.test(announcement.topic)) return
+    for (const listener of this.#listeners) listener(announcement, () => {})
   }
 
   #keepsConnection({ payload, connectedAt }: Announcement): boolean {
     // This process's announcements have no time, and neither have those of 37a6c6ef.
     if (!isCount(connectedAt)) return false
-    this.#latestAt = Math.max(this.#latestAt, connectedAt)
-    const own = this.#connections.get(`${payload}`)
+    const [client, now] = [`${payload}`, epochMs()]
+    this.#futureTimes.deleteWhile((time) => time < now)
+    if (connectedAt >= Math.max(now, this.#futureTimes.get(client) ?? 0))
+      this.#futureTimes.set(client, connectedAt)
+    const own = this.#connections.get(client)
     if (own === undefined || own.connectedAt <= connectedAt) {
-      this.#connections.delete(`${payload}`)
+      this.#connections.delete(client)
       return false
     }
     // The sender may have missed this connection, for example if it started later and its clock is behind.
