@@ -12,7 +12,6 @@ use hearsay_locks::types::{LockRule, VotedTerms};
 
 use super::first_lock::trusts_refusal;
 use super::{Action, Context, Forming, View};
-use crate::rng::Rng;
 use crate::shared::member::{Liveness, MemberId};
 use crate::shared::output::SeedCheck;
 use crate::shared::roster::Roster;
@@ -39,6 +38,7 @@ pub(super) struct SavedTermWait {
     /// The other voters of `newest` that count as exited.
     exited: BTreeSet<MemberId>,
     check_at: Mono,
+    checks: usize,
 }
 
 impl SavedTermWait {
@@ -120,12 +120,12 @@ impl SavedTermWait {
     }
 }
 
-/// A live peer on the machine that has this IP address. The choice is random, because members of 37a6c6ef check no
-/// ports for another.
-fn pick_neighbor(roster: &Roster, rng: &mut Rng, ip: IpAddr) -> Option<MemberId> {
-    let is_there =
-        |id| roster.profile(id).is_some_and(|peer| !peer.is_forwarded() && peer.address.ip() == ip);
-    roster.pick(rng, 1, is_there).pop()
+/// A live peer on the machine that has this IP address. Successive checks ask them in turn, because members of
+/// 37a6c6ef check no ports for another.
+fn pick_neighbor(roster: &Roster, ip: IpAddr, check: usize) -> Option<MemberId> {
+    let peers = roster.live_profiles().filter(|peer| peer.id != roster.my_id() && !peer.is_forwarded());
+    let neighbors = Vec::from_iter(peers.filter(|peer| peer.address.ip() == ip));
+    Some(neighbors[check.checked_rem(neighbors.len())?].id)
 }
 
 impl Forming {
@@ -158,6 +158,7 @@ impl Forming {
         }
         if cx.now.mono >= self.saved_term.check_at {
             self.saved_term.check_at = cx.now.mono + CHECK_INTERVAL;
+            self.saved_term.checks += 1;
             let addresses = awaited.iter().filter_map(|id| Some(self.saved_term.record_of(*id)?.address));
             let (local, remote): (Vec<_>, Vec<_>) = addresses.partition(|at| trusts_refusal(&cx.view, *at));
             for at in local {
@@ -166,7 +167,7 @@ impl Forming {
             }
             // Closed ports count only on the voter's own machine, whose members may have no saved term.
             for ip in BTreeSet::from_iter(remote.iter().map(SocketAddr::ip)) {
-                if let Some(to) = pick_neighbor(cx.view.roster, cx.rng, ip) {
+                if let Some(to) = pick_neighbor(cx.view.roster, ip, self.saved_term.checks) {
                     self.report_saved_term(cx, to);
                 }
             }
@@ -228,10 +229,9 @@ mod tests {
         for id in 2..=40 {
             roster.merge(Now { mono: Mono(1_000), wall: Wall(1_000_000_000) }, &member(id, id % 10));
         }
-        let mut rng = Rng::from_number(1);
-        let mut pick = |host| pick_neighbor(&roster, &mut rng, IpAddr::from([10, 0, 0, host]));
-        let asked = BTreeSet::from_iter((0..50).filter_map(|_| pick(1)));
+        let pick = |host, check| pick_neighbor(&roster, IpAddr::from([10, 0, 0, host]), check);
+        let asked = BTreeSet::from_iter((0..3).filter_map(|check| pick(1, check)));
         assert_eq!(asked, BTreeSet::from([11, 21, 31].map(MemberId)));
-        assert_eq!(pick(99), None);
+        assert_eq!(pick(99, 0), None);
     }
 }

@@ -163,6 +163,7 @@ impl Cluster {
         if let Some(latency) = self.disks.filter(|_| self.forgets > 0.0)
             && self.rng.chance(self.forgets)
         {
+            self.note(|| format!("{host} loses its disk"));
             self.world.empty_disk(host, latency);
         }
         self.note(|| format!("{host} starts"));
