@@ -14,7 +14,6 @@ import {
 } from '../../ts/integrations/mqemitter.js'
 import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { seeded } from '../support/seeded.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
@@ -267,7 +266,7 @@ test('a client keeps its new will when its previous broker closes the old connec
 })
 
 test('a client that changes brokers faster than their messages keeps its newest connection', async (t) => {
-  const tc = await createPatientCluster(3)
+  const tc = await createTestCluster(3, { profile: 'lan' })
   t.teardown(() => tc[Symbol.asyncDispose]())
   const all = await Promise.all(tc.clusters.map((cluster) => broker(t, cluster)))
   const last = all[2] as Broker
