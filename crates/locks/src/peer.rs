@@ -9,6 +9,8 @@ pub struct Peer {
     pub presence: Presence,
     /// When `presence` last changed.
     pub since: Time,
+    /// The time from which `presume_dead_after` counts: `since`, unless it was postponed.
+    pub presumable_from: Time,
     /// The member has announced that it is leaving.
     pub is_leaving: bool,
     /// The surviving voters may exclude this member from the quorum: it has exited, and this voter has ruled
@@ -27,6 +29,7 @@ impl Peer {
         Peer {
             presence,
             since,
+            presumable_from: since,
             is_leaving: false,
             is_excludable: false,
             is_removed: false,

@@ -132,11 +132,21 @@ impl Locks {
         }
     }
 
+    /// Makes `presume_dead_after` count from the later time `from` for a dead member.
+    pub fn postpone_presumed_exit(&mut self, id: MemberId, from: Time) {
+        if let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.presence == Presence::Dead) {
+            peer.presumable_from = peer.presumable_from.max(from);
+        }
+    }
+
     /// Marks members that have been dead for `presume_dead_after` as exited (`L14`).
     pub(super) fn presume_dead_exited(&mut self) {
         let Some(after) = self.config.presume_dead_after else { return };
-        let exited: Vec<MemberId> =
-            self.presumable().filter(|(_, p)| self.now >= p.since + after).map(|(id, _)| id).collect();
+        let exited: Vec<MemberId> = self
+            .presumable()
+            .filter(|(_, p)| self.now >= p.presumable_from + after)
+            .map(|(id, _)| id)
+            .collect();
         for id in exited {
             self.handle_peer(self.now, id, Presence::Exited);
             self.remove_by_operator(self.now, id);
@@ -145,7 +155,7 @@ impl Locks {
 
     pub(super) fn presumed_exit_deadline(&self) -> Time {
         let Some(after) = self.config.presume_dead_after else { return Time::MAX };
-        self.presumable().map(|(_, p)| p.since.saturating_add(after)).min().unwrap_or(Time::MAX)
+        self.presumable().map(|(_, p)| p.presumable_from.saturating_add(after)).min().unwrap_or(Time::MAX)
     }
 
     /// The peers to which `presume_dead_after` applies: the dead ones, and voters whose exit became known too

@@ -43,7 +43,7 @@ impl Gossip {
         }
         let is_presumed = |id| {
             let after = self.config.locks.presume_dead_after.map(Duration::from_micros);
-            after.is_some_and(|after| self.gone_for(now, id) >= Some(after))
+            self.roster.presumable_from(id).zip(after).is_some_and(|(from, after)| from + after <= now.mono)
         };
         let is_displaced = |id| self.roster.profile(id).is_some_and(|p| self.live_at(p.address).is_some());
         let may_run = |id: &MemberId| !(self.has_exit_evidence(*id) || is_presumed(*id) || is_displaced(*id));

@@ -115,13 +115,42 @@ fn a_member_that_is_a_quorum_by_itself_tells_its_peers_of_their_deaths() {
     }
 }
 
+fn has_been_granted(world: &World, host: usize) -> bool {
+    world.hosts[host].events.iter().any(|event| matches!(event, Event::LockGranted { .. }))
+}
+
 #[test]
-fn an_isolated_member_presumes_its_peers_exited_only_after_the_configured_time() {
+fn an_isolated_member_presumes_its_peers_exited_a_minute_after_the_configured_time() {
     let mut world = with_locks(3, |config| config.set("locks.presumeDeadAfterMs", "20000").unwrap());
     world.isolate(2);
-    world.command(2, |g, now| g.lock(now, 1, secs(60))).unwrap();
-    let is_granted = |w: &World| w.hosts[2].events.iter().any(|e| matches!(e, Event::LockGranted { .. }));
-    world.run(secs(24));
-    assert!(!is_granted(&world));
-    world.run_until(secs(30), is_granted);
+    world.command(2, |g, now| g.lock(now, 1, secs(120))).unwrap();
+    world.run(secs(84));
+    assert!(!has_been_granted(&world, 2));
+    world.run_until(secs(30), |world| has_been_granted(world, 2));
+}
+
+#[test]
+fn no_member_presumes_an_exit_in_a_short_outage_of_the_whole_network() {
+    let mut world = with_locks(3, |config| config.set("locks.presumeDeadAfterMs", "30000").unwrap());
+    for _ in 0..2 {
+        (0..2).for_each(|host| world.isolate(host));
+        world.run(secs(80));
+        assert!(world.hosts.iter().all(|host| host.gossip.locking.locks.exited().count() == 0));
+        world.cut.clear();
+        world.run(secs(10));
+    }
+}
+
+#[test]
+fn an_earlier_isolation_does_not_delay_a_presumed_exit() {
+    let mut world = with_locks(3, |config| config.set("locks.presumeDeadAfterMs", "20000").unwrap());
+    world.isolate(0);
+    world.run(secs(10));
+    world.cut.clear();
+    world.run(secs(5));
+    world.hosts[2].up = false;
+    world.run(secs(30));
+    let (gossip, lost) = (&world.hosts[0].gossip, world.id(2));
+    assert!(gossip.locking.locks.has_exited(lost));
+    assert_eq!(gossip.roster.presumable_from(lost), gossip.roster.gone_since(lost));
 }

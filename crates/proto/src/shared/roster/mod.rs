@@ -32,6 +32,10 @@ pub fn ring_position(id: MemberId) -> u32 {
 /// Maximum ring positions that [`Roster::next_on_ring`] scans for a member that is not suspect.
 const RING_SCAN_MAX: usize = 64;
 
+/// How much later `locks.presumeDeadAfterMs` starts for a peer that died while this member was isolated (`D14`). If
+/// a switch fails, every member is isolated, and each would otherwise continue as a quorum of its own.
+const LOCAL_DEATH_GRACE: Duration = Duration::from_secs(60);
+
 /// The hashes by which anti-entropy compares a live member.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct MemberHashes {
@@ -63,6 +67,8 @@ pub struct Roster {
     gone: BTreeMap<MemberId, Mono>,
     /// The entries of `gone` in expiry order.
     gone_by_time: BTreeSet<(Mono, MemberId)>,
+    /// The members in `gone` that were declared dead while this member was isolated.
+    died_locally: BTreeSet<MemberId>,
     /// Number of dead members in `gone`.
     dead: usize,
     /// Members that were evicted because the table was full. Kept until [`Roster::handle_timeout`] returns
@@ -115,6 +121,7 @@ impl Roster {
             ring: Vec::new(),
             gone: BTreeMap::new(),
             gone_by_time: BTreeSet::new(),
+            died_locally: BTreeSet::new(),
             dead: 0,
             evicted: Vec::new(),
             retired: BTreeMap::new(),
@@ -306,6 +313,20 @@ impl Roster {
         self.gone.get(&id).copied()
     }
 
+    /// Records that the dead member `id` was declared dead while this member was isolated (`D14`).
+    pub fn mark_death_local(&mut self, id: MemberId) {
+        if self.liveness(id) == Some(Liveness::Dead) {
+            self.died_locally.insert(id);
+        }
+    }
+
+    /// The time from which `locks.presumeDeadAfterMs` counts for `id`, which can be in the future. `None` for a live
+    /// or unknown member.
+    pub fn presumable_from(&self, id: MemberId) -> Option<Mono> {
+        let grace = if self.died_locally.contains(&id) { LOCAL_DEATH_GRACE } else { Duration::ZERO };
+        Some(self.gone_since(id)? + grace)
+    }
+
     /// Members that are dead or have left, each with the time this member learned of it, most recent first.
     pub fn gone(&self) -> impl Iterator<Item = (MemberId, Mono)> + '_ {
         self.gone_by_time.iter().rev().map(|&(since, id)| (id, since))
@@ -484,6 +505,7 @@ impl Roster {
             self.ring.remove(at);
         } else if let Some(since) = self.gone.remove(&id) {
             self.gone_by_time.remove(&(since, id));
+            self.died_locally.remove(&id);
             self.dead -= usize::from(liveness == Liveness::Dead);
         }
     }

@@ -286,7 +286,7 @@ impl ColdStart {
         {
             // The wait began only when the locks resumed, which may have taken that time already.
             self.give_up_where(roster, |voter| {
-                roster.gone_since(voter.id).is_some_and(|since| since + after <= now)
+                roster.presumable_from(voter.id).is_some_and(|from| from + after <= now)
             });
         }
         self.check_at = now + CHECK_INTERVAL;

@@ -74,7 +74,7 @@ impl Forming {
         let (now, roster, term) = (cx.now, cx.view.roster, cx.locks.term());
         let may_return = |id| {
             let after = cx.view.config.locks.presume_dead_after.map(Duration::from_micros);
-            let presumed_at = roster.gone_since(id).zip(after).map(|(since, after)| since + after);
+            let presumed_at = roster.presumable_from(id).zip(after).map(|(from, after)| from + after);
             roster.liveness(id) == Some(Liveness::Dead)
                 && !cx.locks.counts_as_exited(id)
                 && presumed_at.is_none_or(|at| now.mono < at)
