@@ -145,6 +145,37 @@ test('an agent takes any option from --config and --set, and its other flags ove
   t.regex(await rejected('--set', 'gossip.fanout=0'), /save it as UTF-8/)
 })
 
+test('an agent merges several --config files, and rejects a wrong value that a flag would hide', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-agent-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  let files = 0
+  const config = (options: object) => {
+    const file = join(directory, `${++files}.json`)
+    writeFileSync(file, JSON.stringify(options))
+    return ['--config', file]
+  }
+  const base = ['agent', '--http', '127.0.0.1:0', '--bind', '127.0.0.1:0']
+  const keys = [Buffer.alloc(32, 7).toString('base64')]
+  const first = config({ keys, name: 'first', tags: { a: '1', b: '1' } })
+  const agent = start([...base, ...first, ...config({ name: 'second', tags: { b: '2' } })])
+  t.teardown(() => void agent.process.kill())
+  const [, seed = ''] = /^\S+ .* at (\S+)/.exec(await agent.printed(/ready/)) ?? []
+  await using other = await Cluster.start({ seeds: [seed], keys })
+  await other.waitFor({ members: 2 })
+  t.deepEqual({ ...other.member('second')?.tags }, { a: '1', b: '2' })
+
+  for (const [args, message] of [
+    [config({ tags: ['role=api'] }), /tags must be/],
+    [config({ limits: 5 }), /limits must be/],
+    [[...config({ limits: 5 }), '--limit', 'membersMax=9'], /limits is given both/],
+    [[...config({ gossip: 'push' }), ...config({ gossip: { fanout: 2 } })], /gossip is given both/],
+  ] as const) {
+    const { code, stderr } = await hearsay([...base, ...args])
+    t.is(code, 2)
+    t.regex(stderr, message)
+  }
+})
+
 test('an agent takes a name that looks like a number, and seeds without JSON, from --set', async (t) => {
   await using other = await Cluster.start({ bind: '127.0.0.1:0', cluster: '2027' })
   const { address } = other.self

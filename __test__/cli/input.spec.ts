@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { Args } from '../../ts/cli/args.js'
+import { readConfigFile } from '../../ts/cli/config-file.js'
 import { COMMAND_GROUPS } from '../../ts/cli/groups.js'
 import { readKeys } from '../../ts/cli/keys-file.js'
 import { readValue } from '../../ts/cli/state.js'
@@ -131,6 +132,38 @@ test('files with a byte order mark or in UTF-16 are read', async (t) => {
   writeFileSync(file, `\uFEFF${key}\r\n`, 'utf16le')
   t.deepEqual(readKeys(file), [key])
   t.throws(() => readKeys(join(directory, 'none')), { message: /the keys file cannot be read: ENOENT.*none/ })
+})
+
+test('a syntax error in --config names its line, and explains single backslashes', (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-text-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  const file = join(directory, 'file')
+  for (const [text, message] of [
+    ['{\r\n"name": "a",\r\n}', /JSON in line 3; .*trailing commas/],
+    [
+      '{\n"name": "a",\n"keys": [SECRET],\n"cluster": "b"\n}',
+      /^(?!.*SECRET).*JSON in line 3; .*double quotes/,
+    ],
+    ['{\n"seeds": [\n\n', /JSON in line 2;/],
+    ['{\n"storage": { "path": "C:\\data" }\n}', /JSON in line 2; write each backslash twice/],
+    ['{ "storage": { "path": "C:\\temp" } }', /control character; write each backslash twice/],
+    ['{ "storage": { "path": "C:\\\\data" }, }', /trailing commas/],
+  ] as const) {
+    writeFileSync(file, text)
+    t.throws(() => readConfigFile(file), { message }, text)
+  }
+})
+
+test('a flag or setting that is given with different values causes a warning', async (t) => {
+  const flags = ['--members', '9', '--members=2', '--seed', '1', '--seed', '1', '--json']
+  const settings = ['gossip.fanout=2', 'gossip.fanout=3', 'profile=local'].flatMap((one) => ['--set', one])
+  const { code, stdout, stderr } = await hearsay(['simulate', 'join', ...flags, ...settings])
+  t.is(code, 0)
+  t.is(JSON.parse(stdout)[0].members, 2)
+  t.deepEqual(stderr.trimEnd().split('\n'), [
+    'hearsay: warning: --members was given more than once: the last value is used',
+    'hearsay: warning: --set gossip.fanout was given more than once: the last value is used',
+  ])
 })
 
 test('stdin may be UTF-16, and text that looks like malformed JSON causes a warning', async (t) => {

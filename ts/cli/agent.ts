@@ -3,9 +3,9 @@ import { HearsayError } from '../common/errors.js'
 import { LEVELS, type Logger, withErrorsAsMessages } from '../common/log.js'
 import { isLoopbackHost } from '../operation/http/access.js'
 import type { ClusterOptions } from '../options/options.js'
-import { type Args, parseAddress, UsageError } from './args.js'
+import { type Args, namesWithSeveralValues, parseAddress, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
-import { CONFIG_OPTIONS, mergeOptions, parseWholeNumber, readConfig } from './config.js'
+import { CONFIG_OPTIONS, mergeOptions, parseWholeNumber, readConfig, readSettings } from './config.js'
 import { readKeys } from './keys-file.js'
 import { KeysFollower } from './keys-follower.js'
 import { formatLogLine } from './members.js'
@@ -45,7 +45,7 @@ function createLogger(args: Args, colour: boolean, output: Context['output']): L
 
 /** Parses `--limit NAME=NUMBER`. `Cluster.start` validates the names and ranges. */
 function limitsFromArgs(args: Args): ClusterOptions['limits'] {
-  const limits = args.pairs('limit').map(([name, text]): [string, number] => {
+  const limits = readSettings(args, 'limit').map(([name, text]): [string, number] => {
     const value = parseWholeNumber(text)
     if (value === undefined) throw new UsageError(`--limit ${name} must be a whole number, got '${text}'`)
     return [name.replace(/^limits\./, ''), value]
@@ -58,21 +58,24 @@ function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): Cluster
   const [storage, seeds] = [args.text('storage'), args.texts('join')]
   const size = (name: string, min: number): number | undefined =>
     args.text(name) === undefined ? undefined : args.whole(name, min, min, 65_535)
-  return mergeOptions(mergeOptions({ bind: '127.0.0.1:7946' }, readConfig(args)), {
-    name: args.text('name'),
-    cluster: args.text('cluster'),
-    bind: args.text('bind'),
-    advertise: args.text('advertise'),
-    seeds: seeds.length === 0 ? undefined : seeds,
-    tags: Object.fromEntries(args.pairs('tag')),
-    keys,
-    profile: args.text('profile') as ClusterOptions['profile'],
-    locks: args.flag('manual-bootstrap') ? { bootstrap: 'manual' } : undefined,
-    bootstrapExpect: size('bootstrap-expect', 1),
-    deploymentSize: size('deployment-size', 0),
-    storage: storage === undefined ? undefined : { path: storage },
-    limits: limitsFromArgs(args),
-  })
+  return mergeOptions(
+    { bind: '127.0.0.1:7946', ...readConfig(args) },
+    {
+      name: args.text('name'),
+      cluster: args.text('cluster'),
+      bind: args.text('bind'),
+      advertise: args.text('advertise'),
+      seeds: seeds.length === 0 ? undefined : seeds,
+      tags: Object.fromEntries(args.pairs('tag')),
+      keys,
+      profile: args.text('profile') as ClusterOptions['profile'],
+      locks: args.flag('manual-bootstrap') ? { bootstrap: 'manual' } : undefined,
+      bootstrapExpect: size('bootstrap-expect', 1),
+      deploymentSize: size('deployment-size', 0),
+      storage: storage === undefined ? undefined : { path: storage },
+      limits: limitsFromArgs(args),
+    },
+  )
 }
 
 /**
@@ -211,8 +214,7 @@ const agent: Command = {
     })
     const keysFile = args.text('keys-file')
     const signals = new SignalHandler(log, keysFile)
-    const tags = args.pairs('tag').map(([name]) => name)
-    for (const tag of new Set(tags.filter((name, at) => tags.indexOf(name) !== at)))
+    for (const tag of namesWithSeveralValues(args.pairs('tag')))
       log.warn?.({ tag }, 'this tag was given more than once: the last value is used')
     for (const ignored of ignoredVariables(args))
       log.warn?.(ignored, 'the agent does not read this variable: use the flag')

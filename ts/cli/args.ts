@@ -64,6 +64,13 @@ export class Args {
   }
 }
 
+/** The names that occur with different values, so that all but one of the values would have no effect. */
+export function namesWithSeveralValues(pairs: readonly (readonly [string, string])[]): string[] {
+  const last = new Map(pairs)
+  const overridden = pairs.filter(([name, value]) => last.get(name) !== value)
+  return [...new Set(overridden.map(([name]) => name))]
+}
+
 /** An address as `host` and `port`, from an option of the form HOST:PORT. */
 export interface Address {
   readonly host: string

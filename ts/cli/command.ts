@@ -1,7 +1,8 @@
 import { parseArgs } from 'node:util'
 import { messageOf } from '../common/errors.js'
-import { Args, didYouMean, UsageError } from './args.js'
+import { Args, didYouMean, namesWithSeveralValues, UsageError } from './args.js'
 import type { Client } from './client.js'
+import { warn } from './input.js'
 
 /** The syntax and help of one command-line option. */
 export interface OptionSpec {
@@ -58,7 +59,19 @@ export const COMMON_OPTIONS: Readonly<Record<string, OptionSpec>> = {
   help: { short: 'h', help: 'show this help' },
 }
 
-/** Parses a command's arguments. Throws a `UsageError`. */
+type Token = NonNullable<ReturnType<typeof parseArgs>['tokens']>[number]
+
+/** Warns of each flag that takes one value, but was given several. */
+function warnOfRepeatedFlags(tokens: readonly Token[], specs: Readonly<Record<string, OptionSpec>>): void {
+  const values = tokens
+    .filter((token) => token.kind === 'option')
+    .filter(({ name }) => specs[name]?.multiple !== true)
+    .map(({ name, value = '' }) => [name, value] as const)
+  for (const name of namesWithSeveralValues(values))
+    warn(`--${name} was given more than once: the last value is used`)
+}
+
+/** Parses a command's arguments, and warns of repeated flags. Throws a `UsageError`. */
 export function parse(command: Command, argv: readonly string[]): { given: Args; words: string[] } {
   const { name: commandName, usage = '', arguments: [min, max] = [0, 0] } = command
   const specs = { ...COMMON_OPTIONS, ...command.options }
@@ -67,9 +80,9 @@ export function parse(command: Command, argv: readonly string[]): { given: Args;
       return [name, { type: value === undefined ? ('boolean' as const) : ('string' as const), ...rest }]
     }),
   )
-  let parsed: { values: Record<string, unknown>; positionals: string[] }
+  let parsed: { values: Record<string, unknown>; positionals: string[]; tokens: Token[] }
   try {
-    parsed = parseArgs({ args: [...argv], options, allowPositionals: true })
+    parsed = parseArgs({ args: [...argv], options, allowPositionals: true, tokens: true })
   } catch (error) {
     const message = messageOf(error).replace(/\. To specify.*$/s, '')
     const [, name] = /^Unknown option '--([^']+)'/.exec(message) ?? []
@@ -86,5 +99,6 @@ export function parse(command: Command, argv: readonly string[]): { given: Args;
         : `${commandName} does not take '${words[max]}'`,
     )
   }
+  warnOfRepeatedFlags(parsed.tokens, specs)
   return { given: new Args(values), words }
 }

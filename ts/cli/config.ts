@@ -1,12 +1,18 @@
-import { attempt, messageOf } from '../common/errors.js'
+import { attempt } from '../common/errors.js'
+import { plain } from '../common/plain.js'
 import type { ClusterOptions } from '../options/options.js'
-import { type Args, UsageError } from './args.js'
+import { type Args, namesWithSeveralValues, UsageError } from './args.js'
 import type { OptionSpec } from './command.js'
-import { readExactText } from './text-file.js'
+import { isGroup, type Options, readConfigFile } from './config-file.js'
+import { warn } from './input.js'
 
 /** The flags with which a command takes any option of `Cluster.start`. */
 export const CONFIG_OPTIONS: Readonly<Record<string, OptionSpec>> = {
-  config: { value: 'FILE', help: 'options of Cluster.start as JSON' },
+  config: {
+    multiple: true,
+    value: 'FILE',
+    help: 'options of Cluster.start as JSON; may be repeated, and later files override earlier ones',
+  },
   set: {
     multiple: true,
     value: 'OPTION=VALUE',
@@ -14,18 +20,22 @@ export const CONFIG_OPTIONS: Readonly<Record<string, OptionSpec>> = {
   },
 }
 
-type Options = Readonly<Record<string, unknown>>
+/** Combines two values of one option. Groups are merged, and any other new value replaces the earlier one. */
+function mergeValues(name: string, before: unknown, value: unknown): unknown {
+  if (!isGroup(value) || before === undefined || before === null) return value
+  if (isGroup(before)) return mergeOptions(before, value)
+  // `gossip.rumor` is the only option that is either a word or a group.
+  if (name === 'rumor') return value
+  // Keep the wrong value, so that `Cluster.start` explains it.
+  if (Object.keys(value).length === 0) return before
+  throw new UsageError(`${name} is given both as an object and as another value`)
+}
 
-const isGroup = (value: unknown): value is Options =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)
-
-/** Merges groups of options field by field. Any other value of `over` replaces that of `base`, unless undefined. */
+/** Merges groups of options field by field. Fields of `over` win, unless they are undefined. */
 export function mergeOptions(base: ClusterOptions, over: ClusterOptions): ClusterOptions {
   const merged = new Map<string, unknown>(Object.entries(base))
   for (const [name, value] of Object.entries(over)) {
-    const before = merged.get(name)
-    if (value !== undefined)
-      merged.set(name, isGroup(before) && isGroup(value) ? mergeOptions(before, value) : value)
+    if (value !== undefined) merged.set(name, mergeValues(name, merged.get(name), value))
   }
   return Object.fromEntries(merged)
 }
@@ -33,26 +43,6 @@ export function mergeOptions(base: ClusterOptions, over: ClusterOptions): Cluste
 /** Parses a whole number as it is written in code and in the manual, such as `60_000` or `60,000`. */
 export const parseWholeNumber = (text: string): number | undefined =>
   /^\d+(?:[_,]\d{3})*$/.test(text) ? Number(text.replace(/[_,]/g, '')) : undefined
-
-function readConfigFile(path: string): Options {
-  let options: unknown
-  try {
-    const text = readExactText(path)
-    if (text === undefined) throw new Error('the file has an unknown encoding: save it as UTF-8')
-    options = JSON.parse(text)
-  } catch (error) {
-    // The parser's message can quote the file, which may hold encryption keys.
-    const cause = error instanceof SyntaxError ? describeSyntaxError(error) : messageOf(error)
-    throw new UsageError(`--config ${path}: ${cause}`)
-  }
-  if (isGroup(options)) return options
-  throw new UsageError(`--config ${path}: the file must contain a JSON object`)
-}
-
-function describeSyntaxError({ message }: SyntaxError): string {
-  const [place = ''] = / at position \d+/.exec(message) ?? []
-  return `the file is not valid JSON${place}; JSON needs double quotes, and allows no comments or trailing commas`
-}
 
 /** The options whose value is text, even if it looks like a number. */
 const TEXT_OPTION = /^(?:name|cluster|storage\.path|tags\..*)$/s
@@ -73,9 +63,17 @@ function parseSetting([path, text]: [string, string]): Options {
   return names.reduceRight((inner, name) => ({ [name]: inner }), parseValue(path, text)) as Options
 }
 
-/** The options of `--config`, overridden by those of `--set`. `Cluster.start` validates them. */
+/** The values NAME=VALUE of the flag `flag`. Warns of each name that is given with different values. */
+export function readSettings(args: Args, flag: 'set' | 'limit'): [string, string][] {
+  const settings = args.pairs(flag)
+  for (const name of namesWithSeveralValues(settings))
+    warn(`--${flag} ${plain(name)} was given more than once: the last value is used`)
+  return settings
+}
+
+/** The options of each `--config` and then of each `--set`; later ones win. `Cluster.start` validates them. */
 export function readConfig(args: Args): ClusterOptions {
-  const path = args.text('config')
-  const file = path === undefined ? {} : readConfigFile(path)
-  return args.pairs('set').map(parseSetting).reduce<ClusterOptions>(mergeOptions, file)
+  const files = args.texts('config').map(readConfigFile)
+  const settings = readSettings(args, 'set').map(parseSetting)
+  return [...files, ...settings].reduce<ClusterOptions>(mergeOptions, {})
 }
