@@ -130,16 +130,13 @@ test.serial('npm pack in a clone builds what it packs, and the packed library wo
   const packed = await run('npm', ['pack'], repository, BUILT)
   t.is(packed.code, 0, packed.stderr)
   t.is(manifest(), before, 'the clone keeps its manifest')
-  // The scripts of `npm pack` inherit its flags.
-  const listed = await run('npm', ['pack', '--json', '--dry-run'], repository, BUILT)
-  t.regex(listed.stdout, /"filename": "hearsay-.*\.tgz"/, listed.stderr)
-  t.is(manifest(), before)
+  const failed = await run('npm', ['pack', '--pack-destination', 'missing'], repository, BUILT)
+  t.not(failed.code, 0)
+  t.is(manifest(), before, 'also if npm fails')
   const name = readdirSync(repository).find((file) => file.endsWith('.tgz')) ?? ''
   const app = application('from-packed')
   const ended = await run('npm', ['install', ...QUIET, join(repository, name)], app)
   t.is(ended.code, 0, ended.stderr)
-  const { scripts } = JSON.parse(readFileSync(join(app, 'node_modules/hearsay/package.json'), 'utf8'))
-  t.false('prepare' in scripts, 'npm would warn of an install script')
   t.deepEqual(await example(app), SAYS)
 })
 

@@ -1,5 +1,5 @@
 // `npm run pack [-- DIRECTORY]`: packs the library with this machine's binary, and prints the name of the file. Unlike `npm pack` it leaves
-// out all scripts that only a clone needs. `npm pack` drops only `prepare`, of which npm would warn at the installation.
+// out the scripts that only a clone needs, of which npm would warn at the installation.
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join, resolve } from 'node:path'
