@@ -638,3 +638,27 @@ test.serial(
     }
   },
 )
+
+test('a full byte quota lets sessions renew or shorten their expiry, but not grow', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const [store] = stores([cluster]) as [HearsaySessions]
+  const space = cluster.namespace('express-session')
+  const koaSession = (days: number): SessionData => ({ _expire: Date.now() + days * 86_400_000, _maxAge: 1 })
+  const cases = [
+    { sid: 'renewed by Express', call: 'touch', sessionFor: inDays, days: 4 },
+    { sid: 'shortened by Express', call: 'touch', sessionFor: inDays, days: 1 },
+    { sid: 'rolled by Fastify', call: 'set', sessionFor: inDays, days: 4 },
+    { sid: 'shortened by Fastify', call: 'set', sessionFor: inDays, days: 1 },
+    { sid: 'rolled by Koa', call: 'set', sessionFor: koaSession, days: 4 },
+  ] as const
+  for (const { sid, sessionFor } of cases) await invoke(store, 'set', sid, sessionFor(2))
+  cluster.namespace('express-session', { quota: { bytesMax: 1 } })
+  for (const { sid, call, sessionFor, days } of cases) {
+    await t.notThrowsAsync(invoke(store, call, sid, sessionFor(days)), sid)
+    t.is(Math.round((space.state.ttlMs(`+${sid}`) ?? 0) / 86_400_000), days, sid)
+  }
+  const larger = { ...inDays(4), cart: 'x'.repeat(100) }
+  await t.throwsAsync(invoke(store, 'set', 'rolled by Fastify', larger), { code: 'ERR_HEARSAY_QUOTA' })
+  await t.throwsAsync(invoke(store, 'set', 'new', inDays(1)), { code: 'ERR_HEARSAY_QUOTA' })
+})

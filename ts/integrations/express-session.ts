@@ -38,7 +38,7 @@ export interface SessionsOptions {
    * only once the block has lasted this long.
    */
   timeoutMs?: number | undefined
-  /** Limits what sessions add to the shared state. A logout is never rejected. Default: no limit. */
+  /** Limits what sessions add to the shared state. Renewals and logouts are never rejected. Default: no limit. */
   quota?: Quota | undefined
 }
 

@@ -5,7 +5,7 @@ import { attempt } from '../../../common/errors.js'
 import { after, performance, type Timer } from '../../../common/timers.js'
 import { fallbacksOf, limitReporterOf } from '../../../internals.js'
 import { MARKER_GRACE_MS, type SessionReplica } from './replica.js'
-import { encodeFields, hasNewerContent, outranks, type Rank, type StoredSession } from './stored.js'
+import { hasNewerContent, outranks, type Rank, type StoredSession } from './stored.js'
 
 /** Capacity of the cache of session changes, in characters. */
 const CHANGE_CACHE_CHARS_MAX = 16_000_000
@@ -190,8 +190,8 @@ export class RecentChanges {
   #store(sid: string, write: CachedWrite): boolean {
     const ttlMs = Math.ceil(write.expiresAt - performance.now())
     if (ttlMs <= 0 || this.#replica.isDestroyed(sid)) return false
-    const fields = encodeFields(write.rank, JSON.stringify(JSON.parse(write.text).data))
-    write.version = writeIgnoringQuotas(this.#cluster, () => this.#replica.set(sid, fields, ttlMs))
+    const json = JSON.stringify(JSON.parse(write.text).data)
+    write.version = writeIgnoringQuotas(this.#cluster, () => this.#replica.set(sid, write.rank, json, ttlMs))
     return true
   }
 

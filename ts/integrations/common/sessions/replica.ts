@@ -8,6 +8,7 @@ import type { Inbound } from '../../../messages/inbound.js'
 import { hostOf, type State } from '../../../state/state.js'
 import {
   decodeRank,
+  encodeFields,
   generationOf,
   isStoredSession,
   type Rank,
@@ -78,9 +79,14 @@ export class SessionReplica {
     return tombstone !== null && tombstone >= version
   }
 
-  /** Stores a session, given the result of `encodeFields`. Returns its state version. */
-  set(sid: string, fields: string, ttlMs: number): string {
-    return this.#state.set(SESSION_PREFIX + sid, new JsonText(`{${fields}}`), { ttlMs }).version
+  /**
+   * Stores a session whose data is `json`, and returns its state version. The rank of unchanged content has one more
+   * field, for which a full quota must not let an active session expire.
+   */
+  set(sid: string, rank: Rank, json: string, ttlMs: number): string {
+    const value = new JsonText(`{${encodeFields(rank, json)}}`)
+    const write = (): string => this.#state.set(SESSION_PREFIX + sid, value, { ttlMs }).version
+    return rank.renewed === undefined ? write() : writeIgnoringQuotas(this.#cluster, write)
   }
 
   /** Deletes a session. Throws `ERR_HEARSAY_KEY` if the ID is too long, even if there is no such session. */
