@@ -41,6 +41,7 @@ const EDGE_CASES = [
   'integrations/session-differential',
   'integrations/session-races',
   'integrations/socket-io-differential',
+  'integrations/socket-io-handlers',
   'integrations/socket-io-input',
   'integrations/socket-io-lifecycle',
   'integrations/socket-io-recovery',

@@ -10,12 +10,13 @@ import {
 } from 'socket.io-adapter'
 import { codeOf } from '../../common/errors.js'
 import { classifyFailure } from '../../common/peer-failure.js'
-import { after, performance, queueMicrotask, sleep } from '../../common/timers.js'
+import { after, performance, queueMicrotask, setImmediate, sleep } from '../../common/timers.js'
 import type { FirstUse } from '../../first-use.js'
 import { isServing, matchesRegExpParent } from './adoption.js'
 import { Channel } from './channel.js'
 import { type ClosableIo, closeAdapterWithServer } from './closing.js'
 import type { Hub } from './hub.js'
+import { LocalClients, type LocalSocket } from './local-clients.js'
 import { type AdapterSettings, keepMsOf, type StateRecoveryOptions } from './options.js'
 import { Outbox } from './outbox.js'
 import type { ServerSocket } from './recovery/connections.js'
@@ -58,7 +59,7 @@ const SOCKET_STRIPPED_WARNING =
 /** The fields of a Socket.IO namespace that the adapter uses. */
 export interface SocketNamespace {
   name: string
-  sockets: Map<string, ServerSocket>
+  sockets: Map<string, ServerSocket & LocalSocket>
   server: ClosableIo & { opts: { connectionStateRecovery?: StateRecoveryOptions } }
 }
 
@@ -76,12 +77,14 @@ const local = Adapter.prototype
  *
  * Each call acts on the local clients before it returns, as without an adapter. Its message to the other servers is
  * encoded by then too, so the caller's next statement can change the rooms, the sockets or the payload.
+ * {@link LocalClients} has the exceptions for calls from handlers.
  */
 export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #hubs: FirstUse<Hub>
   /** Set once the cluster is running. */
   #hub!: Hub
   readonly #servers = new RemoteServers((uid) => this.#requests.pending.removeServer(uid))
+  readonly #clients = new LocalClients(this)
   readonly #requests: ServerRequests
   readonly #channel: Channel
   readonly #outbox: Outbox
@@ -187,12 +190,22 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
     if (this.#isEmitOnly && !this.#hasHadClients) this.#warn(new Error('emitOnly is set'), HAS_CLIENT_WARNING)
     this.#hasHadClients = true
-    if (this.recovery !== undefined && this.recovery.connections.trailOf(id) === undefined) {
-      // Socket.IO lists a socket once it has passed the middlewares, and then joins it to its own room.
-      const socket = (this.nsp as SocketNamespace).sockets.get(id)
-      if (socket !== undefined) this.recovery.connect(socket)
+    // Socket.IO lists a socket once it has passed the middlewares, and then joins it to its own room.
+    const socket = (this.nsp as SocketNamespace).sockets.get(id)
+    if (socket !== undefined) {
+      this.#clients.add(socket)
+      if (this.recovery?.connections.trailOf(id) === undefined) this.recovery?.connect(socket)
     }
-    super.addAll(id, rooms)
+    this.#clients.join(id, rooms)
+  }
+
+  override delAll(id: string): void {
+    this.#clients.leaveAll(id)
+  }
+
+  override emit(event: string | symbol, ...args: unknown[]): boolean {
+    if (event !== 'create-room') return super.emit(event, ...args)
+    return this.#clients.announceRoom(() => super.emit(event, ...args))
   }
 
   get isClosing(): boolean {
@@ -299,19 +312,24 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#publish('command', { type: MessageType.SERVER_SIDE_EMIT, data: { packet } })
       return
     }
+    // Without other servers the result is immediate, and a callback that repeats the call would never return.
+    const finish = (error: unknown, answers: unknown[]): void => {
+      if (answers.length === 0) setImmediate(() => ack(error, answers))
+      else ack(error, answers)
+    }
     const request = (packet: unknown[]): void =>
       this.#requests.collect(
         { timeoutMs: this.#requestsTimeoutMs },
         (requestId) => this.#send({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet } }),
-        (error, answers) => ack(error, answers),
+        finish,
       )
-    this.#outbox.submit('request', packet.slice(0, -1), request, (error) => ack(error, []))
+    this.#outbox.submit('request', packet.slice(0, -1), request, (error) => finish(error, []))
   }
 
   override addSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
     if (!opts.flags?.local)
       this.#publish('command', { type: MessageType.SOCKETS_JOIN, data: { opts: toWireOptions(opts), rooms } })
-    return Promise.resolve(local.addSockets.call(this, opts, rooms))
+    return Promise.resolve(this.#clients.addSockets(opts, rooms))
   }
 
   override delSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
@@ -320,7 +338,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         type: MessageType.SOCKETS_LEAVE,
         data: { opts: toWireOptions(opts), rooms },
       })
-    return Promise.resolve(local.delSockets.call(this, opts, rooms))
+    return Promise.resolve(this.#clients.delSockets(opts, rooms))
   }
 
   override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
@@ -329,7 +347,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         type: MessageType.DISCONNECT_SOCKETS,
         data: { opts: toWireOptions(opts), close },
       })
-    return Promise.resolve(local.disconnectSockets.call(this, opts, close))
+    return Promise.resolve(this.#clients.disconnectSockets(opts, close))
   }
 
   override async broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {

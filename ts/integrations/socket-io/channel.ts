@@ -58,7 +58,9 @@ export class Channel {
     const leave = (room: unknown): void => rooms.leave(room)
     this.#attached = { hub, rooms }
     const unsubscribe = hub.inbound.subscribe(this.#topic, isMessage, receive)
-    if (this.#interest === 'rooms') adapter.on('create-room', enter).on('delete-room', leave)
+    // These go first, because a listener of the application may create the room again.
+    if (this.#interest === 'rooms')
+      adapter.prependListener('create-room', enter).prependListener('delete-room', leave)
     for (const room of adapter.rooms.keys()) enter(room)
     this.startJoinGrace()
     return () => {
