@@ -1,6 +1,7 @@
 import test from 'ava'
 import type { ClusterOptions } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { until } from '../support/until.js'
 
 const variants: Record<string, NonNullable<ClusterOptions['gossip']>> = {
   push: { mode: 'push' },
@@ -28,4 +29,17 @@ test('members of different modes converge', async (t) => {
   test.clusters.forEach((cluster, i) => void cluster.state.set(`from/${i}`, i))
   await test.converged({ timeoutMs: 20_000 })
   for (const cluster of test.clusters) t.is(cluster.state.size, 6)
+})
+
+test('in pure rounds, a write moves only when one of two members starts an exchange', async (t) => {
+  await using test = await createTestCluster(2, (i) => ({
+    gossip: { flush: false, intervalMs: i === 0 ? 50 : 60_000 },
+    antiEntropy: { settleMs: 60_000 },
+    failureDetector: { patienceMs: 30_000 },
+  }))
+  test.clusters.forEach((cluster, i) => void cluster.state.set(`from/${i}`, i))
+  await until(() => test.clusters.every(({ state }) => state.size === 2))
+  const { messagesSent } = test.clusters[0]?.metrics() ?? {}
+  t.true((messagesSent?.rumorPoll ?? 0) > 0)
+  t.is(messagesSent?.relay ?? 0, 0)
 })

@@ -13,7 +13,13 @@ const [, listing] = /## Defaults and the textbook.*?Cluster\.start\((.*?\n\})\)/
 const TEXTBOOK: ClusterOptions = runInThisContext(`(${listing})`)
 
 test("the manual's textbook options are the playground's preset", (t) => {
-  t.deepEqual(TEXTBOOK, optionsOf({ ...INITIAL_SETTINGS, ...PRESETS.textbook, intervalMs: 200 }))
+  t.deepEqual(TEXTBOOK, optionsOf({ ...INITIAL_SETTINGS, ...PRESETS.textbook }))
+})
+
+test('the preset has pure rounds, which are long enough for the three messages of an exchange', (t) => {
+  const settings = { ...INITIAL_SETTINGS, ...PRESETS.textbook }
+  t.is(optionsOf(settings).gossip?.flush, false)
+  t.true(3 * settings.delayMs < settings.intervalMs / 2)
 })
 
 test('the textbook options gossip to random peers, and the defaults use the relay tree', async (t) => {

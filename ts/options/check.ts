@@ -227,6 +227,7 @@ const cluster = object(
       mode,
       intervalMs: integer(10, 60_000),
       fanout: integer(1, 16),
+      flush: boolean,
       rumor,
       // </gossip>
     }),

@@ -76,16 +76,21 @@ export interface ClusterOptions {
          */
         mode?: 'push-pull' | 'push' | 'push-only' | 'pull' | 'pull-only' | undefined
         /**
-         * Interval between gossip rounds while there are updates to send, and always with `'pull-only'`. It
-         * affects small writes only if you also change `gossip.mode` or `gossip.rumor`. 10..60000; default
-         * 200.
+         * Interval between gossip rounds while there are updates to send, and always if members poll. It
+         * affects small writes only if you also change `gossip.mode`, `gossip.rumor` or `gossip.flush`.
+         * 10..60000; default 200.
          */
         intervalMs?: number | undefined
         /**
          * Number of members that are contacted in each round. It affects small writes only if you also change
-         * `gossip.mode` or `gossip.rumor`. 1..16; default 3.
+         * `gossip.mode`, `gossip.rumor` or `gossip.flush`. 1..16; default 3.
          */
         fanout?: number | undefined
+        /**
+         * Sends a new write to peers immediately. With `false`, a write waits for the next gossip round at
+         * every hop, as in the literature, and does not use the relay tree. Default true.
+         */
+        flush?: boolean | undefined
         /**
          * When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N
          * members, and `{ feedback, loss, k }` follows Demers et al. 1987. Default `'adaptive'`.

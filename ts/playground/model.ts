@@ -41,7 +41,7 @@ export const RANGES = {
   lossPercent: [0, 90],
 } as const
 
-export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms>> = {
+export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Partial<Settings>>> = {
   defaults: {
     mode: 'tree',
     fanout: 3,
@@ -57,6 +57,9 @@ export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms>> = {
     threshold: 8,
     heartbeatMs: 250,
     verdict: 'prompt',
+    // The papers assume that an exchange completes within its round.
+    intervalMs: 400,
+    delayMs: 20,
   },
 }
 

@@ -17,7 +17,8 @@ export function optionsOf(settings: Settings): Pick<ClusterOptions, 'gossip' | '
       mode: mode === 'tree' ? 'push-pull' : mode,
       fanout,
       intervalMs,
-      // A stopping rule turns off the relay tree.
+      // Pure rounds turn off the relay tree, and make the other modes comparable with the literature.
+      ...(mode === 'tree' ? {} : { flush: false }),
       ...(mode === 'push-pull' ? { rumor: { feedback: true, loss: 'counter', k: 2 } } : {}),
     },
     failureDetector: {

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::budget::{Budget, DATAGRAM_OVERHEAD};
-use hearsay_proto::config::Mode;
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, MemberId, POLLS_RUMORS, Profile};
 use hearsay_proto::record::{Record, RecordHasher, RumorId};
@@ -164,7 +163,7 @@ pub fn spread(config: &Config, roster: &Roster, loss: f64, seed: u64) -> Spread 
         spread: Spread { members, ..Spread::default() },
         sent: [0; 2],
     };
-    if config.gossip.mode == Mode::PullOnly {
+    if config.gossip.polls() {
         for site in 0..members {
             model.parts(site);
             model.drain(site);
@@ -230,7 +229,7 @@ impl LargeModel<'_> {
                 self.sites[site].timer = Mono::FAR;
                 let now = self.now;
                 if let Some((_, rumors)) = self.sites[site].parts.as_deref_mut() {
-                    rumors.handle_timeout(now, self.roster, &mut self.rng);
+                    rumors.handle_timeout(now);
                 }
                 self.drain(site);
             }
@@ -245,7 +244,10 @@ impl LargeModel<'_> {
     fn arrive(&mut self, site: usize, from: MemberId, messages: &[Message]) {
         let (now, id, entry) = (self.now, self.id, self.entry.clone());
         let flags = if self.parts(site).0.is_on() { HEADER_RELAYS } else { 0 };
-        self.parts(site).0.handle_header(from, flags);
+        let (relay, rumors) = self.parts(site);
+        relay.handle_header(from, flags);
+        // All members have the same options, so the sender wants feedback if the receiver does.
+        rumors.begin_datagram(rumors.wants_feedback());
         for message in messages {
             let has_update = self.sites[site].has_update;
             let (relay, rumors) = self.parts(site);
@@ -257,7 +259,7 @@ impl LargeModel<'_> {
                     relay.handle_relayed(now.mono, from, *refused, numbers);
                 }
                 Message::Record { hop, record } => {
-                    rumors.handle_arrived(now, id);
+                    rumors.handle_arrived(id);
                     let way = match relay.next_record() {
                         Some(span) => {
                             relay.handle_record(now.mono, record.clone(), id, span, !has_update);
@@ -282,7 +284,7 @@ impl LargeModel<'_> {
                     let Site { parts: Some(parts), budget, .. } = &mut self.sites[site] else { continue };
                     parts.1.handle_poll(now.mono, from, budget);
                 }
-                Message::Seen(ids) => rumors.handle_seen(now, ids),
+                Message::Seen(ids) => rumors.handle_seen(ids),
                 _ => {}
             }
         }

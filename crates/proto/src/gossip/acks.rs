@@ -121,8 +121,8 @@ impl Gossip {
         self.report_departures(from);
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =
             ids.into_iter().partition(|&id| self.knows_record(id, false));
-        if self.rumors.is_polling() {
-            // A caller waits for these entries, so request them before the next round (`R7`).
+        if self.rumors.waits_for_rounds() {
+            // A caller waits for these entries, so request them before the next round (`R7`, `R9`).
             self.rumors.handle_ihave(now, from, &missing);
         }
         self.acks.record_query(now.mono, from, missing.into_iter());
@@ -145,7 +145,7 @@ impl Gossip {
     }
 
     pub(super) fn handle_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
-        self.rumors.handle_seen(now, ids);
+        self.rumors.handle_seen(ids);
         // A late acknowledgement from a member that is gone must not replace that of a live one.
         if self.roster.is_live(from) {
             self.acks.handle_seen(from, ids, &self.roster);

@@ -54,7 +54,7 @@ impl Gossip {
             cluster: None,
             wall_ms: None,
         };
-        self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
+        self.rumors.begin_datagram(decoded.header.flags & HEADER_FEEDBACK != 0);
         self.relay.handle_header(sender, decoded.header.flags);
         let mut messages = decoded.messages.into_iter();
         while let Some(message) = messages.next() {

@@ -321,7 +321,7 @@ impl Gossip {
 
     fn rumors_timeout(&mut self, now: Now) {
         self.rumors.set_rtt(self.detector.rtt_max_recent());
-        self.rumors.handle_timeout(now, &self.roster, &mut self.rng);
+        self.rumors.handle_timeout(now);
     }
 
     /// Removes members that died or left long ago.

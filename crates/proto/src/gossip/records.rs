@@ -151,7 +151,7 @@ impl Gossip {
     /// anti-entropy had requested it (`S5`).
     pub(super) fn record_arrived(&mut self, now: Now, id: RumorId, outcome: MergeOutcome) -> Arrived {
         let is_new = outcome == MergeOutcome::Stored;
-        self.rumors.handle_arrived(now, id);
+        self.rumors.handle_arrived(id);
         self.transfer.handle_arrived(now, id, &self.roster);
         self.rumor_counts.records_new += u64::from(is_new);
         self.rumor_counts.records_known += u64::from(!is_new);

@@ -116,7 +116,7 @@ pub const DECLINES_TO_VOTE: u64 = 1 << 57;
 pub const HAS_STORAGE: u64 = 1 << 59;
 /// Capability bit: the member is a worker whose configured port belonged to another member at its start (`J10`).
 pub const SHARES_PORT: u64 = 1 << 38;
-/// Capability bit: the member polls its peers for rumors, and responds to RUMOR_POLL (`R7`).
+/// Capability bit: the member polls its peers for rumors, and responds to RUMOR_POLL (`R7`, `R8`).
 pub const POLLS_RUMORS: u64 = 1 << 39;
 /// Capability bit: the member repeats deletes (`S7`) and ranks young histories (`S14`). Beside a member without
 /// it, a member of an unsupported release can drop all its old entries.

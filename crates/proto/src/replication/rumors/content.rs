@@ -29,6 +29,7 @@ pub(super) struct PayloadBuilder {
     records: Vec<(u8, Record)>,
     ids: Vec<RumorId>,
     large_ids: Vec<RumorId>,
+    has_poll: bool,
     claims: Vec<Claim>,
 }
 
@@ -89,8 +90,19 @@ impl PayloadBuilder {
         fits
     }
 
-    /// Returns the messages in the order in which receivers should handle them: records, then record IDs,
-    /// then liveness claims.
+    /// Adds RUMOR_POLL. Returns `false` if it does not fit.
+    pub fn add_poll(&mut self) -> bool {
+        let bytes = wire::message_bytes(&Message::RumorPoll);
+        let fits = self.bytes + bytes <= self.max_payload;
+        if fits {
+            self.has_poll = true;
+            self.bytes += bytes;
+        }
+        fits
+    }
+
+    /// Returns the messages in the order in which receivers should handle them: records, record IDs, the poll
+    /// that those IDs are the summary for, and liveness claims.
     pub fn into_messages(self) -> Vec<Message> {
         let mut messages: Vec<Message> =
             self.records.into_iter().map(|(hop, record)| Message::Record { hop, record }).collect();
@@ -98,6 +110,9 @@ impl PayloadBuilder {
             if !ids.is_empty() {
                 messages.push(Message::IHave { repair: false, large, ids });
             }
+        }
+        if self.has_poll {
+            messages.push(Message::RumorPoll);
         }
         if !self.claims.is_empty() {
             messages.push(Message::Claims(self.claims));

@@ -11,7 +11,7 @@ use super::content::{PayloadBuilder, PendingPayload};
 use super::hot::{CLAIMS, Item, Rumor, UNSENT_QUEUES};
 use crate::rng::Rng;
 use crate::shared::budget::{Budget, Class};
-use crate::shared::config::Gossip;
+use crate::shared::config::{Gossip, Mode};
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::time::Mono;
@@ -105,6 +105,16 @@ pub(super) fn add_to_datagram(content: &mut PayloadBuilder, rumor: &Rumor, in_fu
 }
 
 impl Rumors {
+    /// Whether entries travel only in gossip rounds, so that each hop can take a whole interval.
+    pub fn waits_for_rounds(&self) -> bool {
+        self.gossip.mode == Mode::PullOnly || !self.gossip.flush
+    }
+
+    /// Whether new entries go to `peer` without waiting for a gossip round.
+    pub fn flushes_entries_to(&self, peer: MemberId, roster: &Roster) -> bool {
+        self.gossip.flush && self.announces_entries_to(peer, roster)
+    }
+
     /// Starts sending a queue's new rumors when they are due, and stops when none are left. Returns whether
     /// there is a datagram to build.
     pub(super) fn advance_flush(&mut self, tree: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
@@ -129,7 +139,7 @@ impl Rumors {
             state.due = Mono::FAR;
             state.striped = payload > STRIPE_THRESHOLD_DATAGRAMS * self.max_payload;
             let mut peers = flush_peers(&self.gossip, roster, rng);
-            peers.retain(|id| tree == 0 || !self.exchanges_polls(*id, roster));
+            peers.retain(|id| tree == 0 || self.flushes_entries_to(*id, roster));
             self.flush_queues[tree].peers = peers;
         }
         true
@@ -168,7 +178,7 @@ impl Rumors {
         }
         self.fill_oldest_first(&mut content, tree);
         let may_piggyback_entries = tree == 0
-            && !self.is_polling()
+            && !self.waits_for_rounds()
             && self.flush_queues[1].pending.is_none()
             && self.hot.unsent_record_bytes(1) <= STRIPE_THRESHOLD_DATAGRAMS * self.max_payload
             && budget.available(now, Class::Entries) >= (self.max_payload + self.overhead) * peers.len();

@@ -99,6 +99,14 @@ impl Rumor {
         }
     }
 
+    /// The record's ID, or `None` for a liveness claim.
+    pub fn id(&self) -> Option<RumorId> {
+        match self.item {
+            Item::Record(_, id) => Some(id),
+            Item::Claim(_) => None,
+        }
+    }
+
     fn subject(&self) -> Subject<'_> {
         match &self.item {
             Item::Claim(claim) => Subject::Claim(claim.id),
@@ -344,9 +352,10 @@ impl HotList {
         chosen.iter().map(|&(_, _, number)| number).collect()
     }
 
-    /// The sequence numbers of the entries to offer to a polling peer, by fewest rounds and then by age. Another
-    /// member's write must be `age_min` old. A rewrite does not wait, or a busy key would never be offered.
-    pub fn rumors_for_poll(&self, now: Mono, age_min: Duration) -> Vec<u64> {
+    /// The sequence numbers of the entries to offer in a pure round or to a polling peer, by fewest rounds and
+    /// then by age. Another member's write must be `age_min` old. A rewrite does not wait, or a busy key would
+    /// never be offered.
+    pub fn entries_to_offer(&self, now: Mono, age_min: Duration) -> Vec<u64> {
         let is_due =
             |rumor: &&Rumor| rumor.is_rewrite || rumor.flushed && (rumor.own || rumor.since + age_min <= now);
         let numbers = self.by_age[ENTRY].iter().chain(&self.unsent_local_writes);

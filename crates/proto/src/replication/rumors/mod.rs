@@ -1,4 +1,4 @@
-//! Random gossip of liveness claims and records (`R1`-`R7`).
+//! Random gossip of liveness claims and records (`R1`-`R9`).
 //!
 //! A *rumor* is a recent update that this member is still gossiping. Its first send, the *flush*, happens
 //! soon after it is added. Periodic gossip rounds, the *ticks*, then repeat it for as long as it is *hot*. A
@@ -33,7 +33,7 @@ use crate::shared::member::{Claim, Member, MemberId};
 use crate::shared::metrics::RumorMetrics;
 use crate::shared::record::{Record, RumorId};
 use crate::shared::roster::Roster;
-use crate::shared::wire::{HEADER_BYTES, Message, record_message_bytes};
+use crate::shared::wire::{HEADER_BYTES, HOP_COLD, Message, record_message_bytes};
 use crate::time::{Mono, Now};
 
 use content::{PayloadBuilder, PendingPayload};
@@ -85,12 +85,21 @@ pub struct Rumors {
     tick_number: u16,
     /// The targets of the current gossip round, for each send queue.
     tick_peers: [Vec<MemberId>; 2],
-    /// Whether the sender of the datagram being handled wants to be told which of its rumors this member
-    /// already knew.
-    sender_wants_feedback: bool,
+    /// Whether the current round's poll has yet to be sent, together with the IDs of the hot entries (`R8`).
+    is_poll_due: bool,
+    sender: Sender,
     backlog: Option<BacklogPeriod>,
     /// Counters for the records, IDs and requests that were sent or dropped.
     pub metrics: RumorMetrics,
+}
+
+/// What the datagram being handled has revealed about its sender.
+#[derive(Default)]
+struct Sender {
+    /// Whether the sender wants to be told which of its rumors this member already knew.
+    wants_feedback: bool,
+    /// The records that the sender announced and this member has too. The response to a poll omits them.
+    summary: BTreeSet<RumorId>,
 }
 
 /// A period in which rumors were repeatedly dropped, because bandwidth ran out or too many were being
@@ -149,7 +158,8 @@ impl Rumors {
             tick_due: Mono::FAR,
             tick_number: 1,
             tick_peers: Default::default(),
-            sender_wants_feedback: false,
+            is_poll_due: false,
+            sender: Sender::default(),
             backlog: None,
             metrics: RumorMetrics::default(),
         }
@@ -196,6 +206,9 @@ impl Rumors {
         let in_full = match self.gossip.mode {
             Mode::Push => true,
             Mode::Pull | Mode::PullOnly => false,
+            Mode::PushPull if self.gossip.exchanges() && matches!(record, Record::Entry(_)) => {
+                hop != HOP_COLD
+            }
             Mode::PushPull => {
                 hop < self.spread.levels || (hop == self.spread.levels && rng.chance(self.spread.chance))
             }
@@ -267,7 +280,7 @@ impl Rumors {
     }
 
     /// Stops requesting a record that has arrived, whether or not it was new.
-    pub fn handle_arrived(&mut self, _now: Now, id: RumorId) {
+    pub fn handle_arrived(&mut self, id: RumorId) {
         self.wants.cancel(id);
     }
 
@@ -283,10 +296,10 @@ impl Rumors {
         matches!(self.gossip.interest, Interest::Demers { feedback: true, .. })
     }
 
-    /// Sets whether the sender of the next datagram wants to be told which of its rumors this member already
-    /// knew.
-    pub fn set_sender_feedback(&mut self, wants_feedback: bool) {
-        self.sender_wants_feedback = wants_feedback;
+    /// Call this before handling the messages of a datagram or frame. `wants_feedback` is whether its sender
+    /// wants to be told which of its rumors this member already knew.
+    pub fn begin_datagram(&mut self, wants_feedback: bool) {
+        self.sender = Sender { wants_feedback, summary: BTreeSet::new() };
     }
 
     /// Tells `from` that this member already knew a record that `from` gossiped, if `from` wants such
@@ -297,14 +310,17 @@ impl Rumors {
 
     /// Tells `from` that this member already knew these announced records, if `from` wants such feedback.
     pub fn handle_known_ids(&mut self, from: MemberId, known: &[RumorId]) {
-        if self.sender_wants_feedback {
+        if self.gossip.exchanges() {
+            self.sender.summary.extend(known);
+        }
+        if self.sender.wants_feedback {
             self.wants.queue_seen(from, known);
         }
     }
 
     /// Handles a peer's report (SEEN) that it already knew these rumors. Only the feedback rules of Demers et
     /// al. use it.
-    pub fn handle_seen(&mut self, _now: Now, ids: &[RumorId]) {
+    pub fn handle_seen(&mut self, ids: &[RumorId]) {
         if self.wants_feedback() {
             for id in ids {
                 if let Some(rumor) = self.hot.by_id_mut(*id) {
@@ -388,7 +404,7 @@ impl Rumors {
 
     /// Retries overdue requests for records (`R4`). Rumors that are due are sent by the next
     /// [`Rumors::poll_datagram`].
-    pub fn handle_timeout(&mut self, now: Now, _roster: &Roster, _rng: &mut Rng) {
+    pub fn handle_timeout(&mut self, now: Now) {
         self.metrics.wants_given_up += self.wants.handle_timeout(now.mono);
     }
 
@@ -404,7 +420,7 @@ impl Rumors {
             self.live_count = roster.live_count();
             self.spread =
                 SpreadParams::new(self.live_count, self.gossip.flush_peers, PUSHED_COPIES_PER_MEMBER);
-            if self.is_polling() {
+            if self.gossip.polls() {
                 self.schedule_tick(now.mono, rng);
             }
         }

@@ -1,8 +1,11 @@
-//! The mode `pull-only` (`R7`): a member polls random peers for their rumors in every gossip round, and announces
-//! entries unasked only to members that do not poll.
+//! Polls, with which a member requests the hot entries of random peers in every gossip round.
+//!
+//! In the mode `pull-only` (`R7`), a member announces entries unasked only to members that do not poll. In an
+//! exchange (`R8`), it sends the IDs of its hot entries with the poll, so that entries move in both directions.
 
 use super::content::PayloadBuilder;
 use super::flush::add_to_datagram;
+use super::hot::Rumor;
 use super::{DatagramPayload, RESPONSE_RESERVE_DATAGRAMS, Rumors};
 use crate::shared::budget::{Budget, Class};
 use crate::shared::config::Mode;
@@ -11,56 +14,86 @@ use crate::shared::roster::Roster;
 use crate::shared::wire::{Message, message_bytes};
 use crate::time::Mono;
 
-impl Rumors {
-    /// Whether this member polls its peers for entries.
-    pub fn is_polling(&self) -> bool {
-        self.gossip.mode == Mode::PullOnly
-    }
+/// Whether `peer` polls in its gossip rounds and responds to polls.
+fn polls(peer: MemberId, roster: &Roster) -> bool {
+    roster.profile(peer).is_some_and(|profile| profile.revision & POLLS_RUMORS != 0)
+}
 
-    /// Announces entries to all peers from now on, because no peer polls a member that has left.
+impl Rumors {
+    /// Stops polling and announces entries to all peers from now on, because no peer polls a member that has
+    /// left.
     pub fn stop_polling(&mut self) {
-        if self.is_polling() {
+        if self.gossip.polls() {
             self.gossip.mode = Mode::Pull;
         }
     }
 
-    /// Whether this member and `peer` poll each other, so that neither announces entries unasked.
-    pub fn exchanges_polls(&self, peer: MemberId, roster: &Roster) -> bool {
-        self.is_polling() && roster.profile(peer).is_some_and(|profile| profile.revision & POLLS_RUMORS != 0)
+    /// Whether `peer` gets entries or their IDs without polling for them.
+    pub(super) fn announces_entries_to(&self, peer: MemberId, roster: &Roster) -> bool {
+        self.gossip.mode != Mode::PullOnly || !polls(peer, roster)
     }
 
-    /// Responds to RUMOR_POLL with the IDs of the hot entries, as far as the bandwidth allows.
+    /// Polls the targets of the round that is starting. In an exchange with hot entries, the poll waits for
+    /// the datagram with their IDs.
+    pub(super) fn poll_round_targets(&mut self, now: Mono, roster: &Roster, budget: &mut Budget) {
+        self.is_poll_due = self.gossip.exchanges() && !self.flush_queues[1].tick.is_empty();
+        if !self.gossip.polls() || self.is_poll_due {
+            return;
+        }
+        for peer in self.tick_peers[0].clone() {
+            if polls(peer, roster) {
+                self.send_if_affordable(now, peer, vec![Message::RumorPoll], budget);
+            }
+        }
+    }
+
+    /// Responds to RUMOR_POLL with the hot entries that the sender's summary omits, as far as the bandwidth
+    /// allows. In an exchange, the first datagram has the entries in full. All other datagrams have only IDs,
+    /// which limits the copies that a peer with an incomplete summary gets.
     pub fn handle_poll(&mut self, now: Mono, from: MemberId, budget: &mut Budget) {
         // Listing the rumors takes time, so the bandwidth must bound how often a peer can cause it.
         let reserve = RESPONSE_RESERVE_DATAGRAMS * (self.max_payload + self.overhead);
-        if !self.is_polling() || !budget.allows(now, Class::Entries, self.overhead, reserve) {
+        if !self.gossip.polls() || !budget.allows(now, Class::Entries, self.overhead, reserve) {
             return;
         }
-        // In the papers, what a member learns in one round counts from the next. The rounds of two members are not
-        // aligned, and the next one is half an interval away on average.
-        let age_min = self.gossip.interval / 2;
-        let mut numbers = self.hot.rumors_for_poll(now, age_min).into_iter().peekable();
-        while numbers.peek().is_some() {
-            let mut content = PayloadBuilder::new(self.max_payload);
-            while let Some(&number) = numbers.peek() {
-                if let Some(rumor) = self.hot.get_mut(number) {
-                    if !add_to_datagram(&mut content, rumor, false) {
-                        break;
-                    }
-                    rumor.contacts = rumor.contacts.saturating_add(1);
-                }
-                numbers.next();
+        let mut numbers = self.hot.entries_to_offer(now, self.offer_delay());
+        numbers.retain(|&number| !self.is_in_summary(number));
+        numbers.reverse();
+        let mut in_full = self.gossip.exchanges();
+        while !numbers.is_empty() {
+            let content = self.build_poll_response(&mut numbers, in_full);
+            let (records, ids) = (content.records() as u64, content.ids() as u64);
+            if content.is_empty() || !self.send_if_affordable(now, from, content.into_messages(), budget) {
+                return self.record_backlog(now, records + ids);
             }
-            let ids = content.ids() as u64;
-            if ids == 0 || !self.send_if_affordable(now, from, content.into_messages(), budget) {
-                return self.record_backlog(now, ids);
-            }
+            self.metrics.records_sent += records;
             self.metrics.ids_sent += ids;
+            in_full = false;
         }
     }
 
+    /// Whether the datagram being handled has announced this rumor.
+    fn is_in_summary(&self, number: u64) -> bool {
+        self.hot.get(number).and_then(Rumor::id).is_some_and(|id| self.sender.summary.contains(&id))
+    }
+
+    /// Fills a datagram with rumors from the end of `numbers`, and removes those that fit.
+    fn build_poll_response(&mut self, numbers: &mut Vec<u64>, in_full: bool) -> PayloadBuilder {
+        let mut content = PayloadBuilder::new(self.max_payload);
+        while let Some(&number) = numbers.last() {
+            if let Some(rumor) = self.hot.get_mut(number) {
+                if !add_to_datagram(&mut content, rumor, in_full && rumor.in_full) {
+                    break;
+                }
+                rumor.contacts = rumor.contacts.saturating_add(1);
+            }
+            numbers.pop();
+        }
+        content
+    }
+
     /// Queues a datagram unless it would use the bandwidth that is reserved for requested records.
-    pub(super) fn send_if_affordable(
+    fn send_if_affordable(
         &mut self,
         now: Mono,
         to: MemberId,

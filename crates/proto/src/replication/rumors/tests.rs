@@ -60,7 +60,7 @@ impl Harness {
         let mut all = Vec::new();
         while self.rumors.deadline() <= until.mono {
             let now = at(self.rumors.deadline().0.div_ceil(1000));
-            self.rumors.handle_timeout(now, &self.roster, &mut self.rng);
+            self.rumors.handle_timeout(now);
             all.extend(self.poll(now).into_iter().map(|datagram| (now.mono.0 as f64 / 1e6, datagram)));
         }
         all
@@ -322,7 +322,7 @@ fn want_is_retried_with_the_latest_announcer_and_then_abandoned() {
     assert_eq!((b.rumors.wants.pending.len(), b.rumors.metrics.wants_given_up), (0, 1));
 
     b.rumors.handle_ihave(at(1_000_000), MemberId(5), &[id]);
-    b.rumors.handle_arrived(at(1_000_000), id);
+    b.rumors.handle_arrived(id);
     assert!(b.run(at(2_000_000)).is_empty() && b.rumors.wants.pending.is_empty());
     let many: Vec<RumorId> = (0..2_000).map(|tag| RumorId { bucket: 0, tag }).collect();
     b.rumors.handle_ihave(at(2_000_000), MemberId(5), &many);
@@ -390,6 +390,7 @@ fn member_without_peers_sends_nothing_and_keeps_no_rumors() {
 #[test]
 fn with_feedback_a_rumor_stays_hot_until_contacts_are_useless() {
     let mut config = Config::lan();
+    config.gossip.mode = Mode::Pull;
     config.gossip.interest = Interest::Demers { feedback: true, loss: Loss::Counter, k: 2 };
     let mut b = harness_with(config, 100);
     let news = entry("k", 1);
@@ -399,19 +400,19 @@ fn with_feedback_a_rumor_stays_hot_until_contacts_are_useless() {
     for ms in (300..2_300).step_by(200) {
         ticks += b.run(at(ms * 1000)).len();
         b.want(at(ms * 1000), &[id], &[]);
-        b.rumors.handle_seen(at(ms * 1000), &[id]);
+        b.rumors.handle_seen(&[id]);
         b.poll(at(ms * 1000));
         assert!(b.knows(id), "useful contacts keep it hot beyond R");
     }
     assert!(ticks >= 10);
     for ms in (2_300..2_900).step_by(200) {
-        b.rumors.handle_seen(at(ms * 1000), &[id]);
+        b.rumors.handle_seen(&[id]);
         b.run(at((ms + 200) * 1000));
     }
     assert!(!b.knows(id), "two consecutive useless rounds end it");
     // A sender that wants feedback gets a SEEN for the rumors that were already known.
     b.rumors.handle_known_ids(MemberId(5), &[id]);
-    b.rumors.set_sender_feedback(true);
+    b.rumors.begin_datagram(true);
     b.rumors.handle_known_ids(MemberId(4), &[id]);
     b.rumors.handle_known_record(MemberId(4), id);
     let feedback_sent = b.poll(at(3_000_000));
@@ -423,4 +424,55 @@ fn with_feedback_a_rumor_stays_hot_until_contacts_are_useless() {
     b.put(at(3_000_000), &entry("k", 2), 0, true);
     b.run(at(20_000_000));
     assert_eq!((b.rumors.hot(), b.rumors.deadline()), (0, Mono::FAR));
+}
+
+/// A member that exchanges summaries in pure rounds, with `count` local writes that are ready to be offered.
+fn exchanging(count: usize) -> (Harness, Vec<RumorId>) {
+    let mut config = Config::lan();
+    config.gossip.flush = false;
+    let mut b = harness_with(config, 100);
+    let entries: Vec<Arc<Entry>> = (0..count).map(|n| entry(&format!("k{n}"), 1)).collect();
+    for news in &entries {
+        b.put(at(0), news, 0, true);
+    }
+    assert!(b.poll(at(5_000)).is_empty(), "nothing is flushed");
+    let ids = entries.iter().map(|news| b.hasher.entry_rumor(news)).collect();
+    (b, ids)
+}
+
+/// Returns the response to a datagram with this summary and a poll.
+fn respond_to_poll(b: &mut Harness, summary: &[RumorId]) -> Vec<(f64, DatagramPayload)> {
+    b.rumors.begin_datagram(false);
+    b.rumors.handle_known_ids(MemberId(9), summary);
+    b.rumors.handle_poll(at(5_000).mono, MemberId(9), &mut b.budget);
+    b.poll(at(5_000)).into_iter().map(|datagram| (5.0, datagram)).collect()
+}
+
+#[test]
+fn a_round_of_an_exchange_sends_the_summary_and_one_poll_together() {
+    let (mut b, ids) = exchanging(2);
+    let round = b.run(at(205_000));
+    let summary = Message::IHave { repair: false, large: false, ids };
+    assert_eq!(round.len(), 1);
+    assert_eq!((round[0].1.to.len(), &round[0].1.messages[..]), (3, &[summary, Message::RumorPoll][..]));
+
+    let round = exchanging(500).0.run(at(205_000));
+    let polls = round.iter().filter(|(_, datagram)| datagram.messages.contains(&Message::RumorPoll));
+    assert_eq!((round.len(), polls.count()), (3, 1));
+}
+
+#[test]
+fn a_poll_returns_the_entries_that_its_own_summary_omits() {
+    let (mut b, hot) = exchanging(3);
+    assert_eq!(full_records(&respond_to_poll(&mut b, &hot[..2])), 1);
+    assert!(respond_to_poll(&mut b, &hot).is_empty());
+    assert_eq!(full_records(&respond_to_poll(&mut b, &[])), 3, "an earlier summary does not count");
+}
+
+#[test]
+fn a_poll_returns_one_datagram_of_entries_and_the_ids_of_the_rest() {
+    let response = respond_to_poll(&mut exchanging(300).0, &[]);
+    let in_full = full_records(&response[..1]);
+    assert!(in_full > 0);
+    assert_eq!((full_records(&response), ids(&response)), (in_full, 300 - in_full));
 }

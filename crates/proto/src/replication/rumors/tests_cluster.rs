@@ -159,7 +159,7 @@ impl Cluster {
             match message {
                 Message::Record { hop, record: Record::Entry(entry) } => {
                     let id = self.hasher.entry_rumor(&entry);
-                    s.rumors.handle_arrived(now, id);
+                    s.rumors.handle_arrived(id);
                     if s.held.insert(id, entry.clone()).is_some() {
                         s.rumors.handle_known_record(from, id);
                         continue;
@@ -182,7 +182,7 @@ impl Cluster {
                     let mut find = |id| held.get(&id).cloned().map(Record::Entry);
                     s.rumors.handle_want(now, from, &ids, &mut s.budget, &mut find);
                 }
-                Message::Seen(ids) => s.rumors.handle_seen(now, &ids),
+                Message::Seen(ids) => s.rumors.handle_seen(&ids),
                 Message::Claims(claims) => {
                     for claim in claims {
                         if s.members.insert(claim.id, ()).is_none() {
@@ -233,7 +233,7 @@ impl Cluster {
                         continue;
                     }
                     s.timer = Mono::FAR;
-                    s.rumors.handle_timeout(self.now, &s.roster, &mut self.rng);
+                    s.rumors.handle_timeout(self.now);
                     site
                 }
                 Event::Write { site, count } => {

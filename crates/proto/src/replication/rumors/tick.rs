@@ -12,7 +12,6 @@ use crate::rng::Rng;
 use crate::shared::budget::{Budget, Class};
 use crate::shared::config::{Interest, Mode};
 use crate::shared::roster::Roster;
-use crate::shared::wire::Message;
 use crate::time::Mono;
 
 /// A gossip round skips rumors younger than this, because their first send is still in flight.
@@ -26,21 +25,16 @@ impl Rumors {
     /// for go first.
     pub(super) fn start_tick(&mut self, now: Mono, roster: &Roster, budget: &mut Budget, rng: &mut Rng) {
         self.tick_number = self.tick_number.wrapping_add(1);
-        if self.hot.len() == 0 && !self.is_polling() {
+        if self.hot.len() == 0 && !self.gossip.polls() {
             self.tick_due = Mono::FAR;
             return;
         }
         self.tick_due = next_tick(now, self.tick_phase.unwrap_or_default(), self.gossip.interval);
         let peers = roster.pick_gossip_targets(rng, self.gossip.fanout);
-        let (polled, others): (Vec<_>, Vec<_>) =
-            peers.iter().partition(|id| self.exchanges_polls(**id, roster));
-        for peer in polled {
-            self.send_if_affordable(now, peer, vec![Message::RumorPoll], budget);
-        }
-        self.tick_peers = [peers, others];
-        let before = Mono(now.0.saturating_sub(TICK_RUMOR_AGE_MIN.as_nanos() as u64));
+        let entry_peers = peers.iter().copied().filter(|id| self.announces_entries_to(*id, roster)).collect();
+        self.tick_peers = [peers, entry_peers];
         for tree in 0..self.flush_queues.len() {
-            let mut numbers = self.hot.rumors_for_tick(tree, before);
+            let mut numbers = self.rumors_for_round(tree, now);
             if let Interest::Demers { feedback, loss, k } = self.gossip.interest {
                 let rule = Rule { feedback, loss, k };
                 numbers.retain(|&number| !self.goes_cold(number, rule, rng));
@@ -48,23 +42,48 @@ impl Rumors {
             numbers.reverse();
             self.flush_queues[tree].tick = numbers;
         }
+        self.poll_round_targets(now, roster, budget);
+    }
+
+    /// Whether the rumors of this queue travel in pure rounds (`R9`). Claims and member records never do.
+    fn has_pure_rounds(&self, tree: usize) -> bool {
+        tree == 1 && !self.gossip.flush
+    }
+
+    /// The sequence numbers of the rumors that a round starting now sends, in order.
+    fn rumors_for_round(&self, tree: usize, now: Mono) -> Vec<u64> {
+        if self.has_pure_rounds(tree) {
+            return self.hot.entries_to_offer(now, self.offer_delay());
+        }
+        let before = Mono(now.0.saturating_sub(TICK_RUMOR_AGE_MIN.as_nanos() as u64));
+        self.hot.rumors_for_tick(tree, before)
+    }
+
+    /// How long another member's write waits before this member offers it to peers.
+    pub(super) fn offer_delay(&self) -> Duration {
+        // In the papers, what a member learns in one round counts from the next. The rounds of two members are
+        // not aligned, and the next one is half an interval away on average.
+        if self.waits_for_rounds() { self.gossip.interval / 2 } else { Duration::ZERO }
     }
 
     /// Decides from the peers' feedback since the last gossip round whether to stop gossiping a rumor. If so,
     /// removes the rumor and returns `true`.
     fn goes_cold(&mut self, number: u64, rule: Rule, rng: &mut Rng) -> bool {
-        let pushed = self.gossip.mode == Mode::Push;
+        let (pushed, exchanges) = (self.gossip.mode == Mode::Push, self.gossip.exchanges());
         let Some(rumor) = self.hot.get_mut(number).filter(|rumor| !matches!(rumor.item, Item::Claim(_)))
         else {
             return false;
         };
+        // An exchange ignores feedback until the rumor has had a round. With k = 1, the feedback on the flush
+        // would otherwise end the rumor before any peer could poll for it.
+        let ignores_seen = exchanges && rumor.rounds == 0;
         let outcome = if !rule.feedback {
             if rumor.contacts > 0 { Outcome::Useless } else { Outcome::Nothing }
         } else if rumor.wants > 0 || (pushed && rumor.seen < rumor.contacts) {
             // A peer lacked the record: either it requested the record, or it was sent the record and did not
             // report it as already known.
             Outcome::Useful
-        } else if rumor.seen > 0 {
+        } else if rumor.seen > 0 && !ignores_seen {
             Outcome::Useless
         } else {
             Outcome::Nothing
@@ -82,7 +101,7 @@ impl Rumors {
         let mut content = PayloadBuilder::new(self.max_payload);
         self.fill_tick(&mut content, tree);
         let may_piggyback_entries = tree == 0
-            && !self.is_polling()
+            && self.gossip.mode != Mode::PullOnly
             && self.flush_queues[1].pending.is_none()
             && budget.available(now, Class::Entries)
                 >= (self.max_payload + self.overhead) * self.tick_peers[tree].len();
@@ -96,13 +115,17 @@ impl Rumors {
         let in_full = self.gossip.mode == Mode::Push;
         let demers = matches!(self.gossip.interest, Interest::Demers { .. });
         let mut rounds = self.spread.rounds;
-        if tree == 1 && self.is_polling() {
-            // Further rounds make up for the contacts of the flush, which polling peers do not get.
+        if tree == 1 && self.waits_for_rounds() {
+            // Further rounds make up for the contacts of the flush.
             rounds += self.gossip.flush_peers.div_ceil(self.gossip.fanout) as u8;
         }
+        if tree == 1 && self.is_poll_due && content.add_poll() {
+            self.is_poll_due = false;
+        }
+        let has_pure_rounds = self.has_pure_rounds(tree);
         while let Some(&number) = self.flush_queues[tree].tick.last() {
             let contacts = self.tick_peers[tree].len() as u8;
-            if let Some(rumor) = self.hot.get_mut(number).filter(|rumor| rumor.flushed) {
+            if let Some(rumor) = self.hot.get_mut(number).filter(|rumor| rumor.flushed || has_pure_rounds) {
                 if !add_to_datagram(content, rumor, in_full) {
                     return;
                 }

@@ -101,19 +101,22 @@ options! {
         /// and later its ID, `'push'` (or `'push-only'`) always in full, and `'pull'` only its ID. With
         /// `'pull-only'`, members poll random peers in every round.
         pub mode: Mode = Mode::PushPull => "gossip.mode",
-        /// Interval between gossip rounds while there are updates to send, and always with `'pull-only'`. It
-        /// affects small writes only if you also change `gossip.mode` or `gossip.rumor`.
+        /// Interval between gossip rounds while there are updates to send, and always if members poll. It
+        /// affects small writes only if you also change `gossip.mode`, `gossip.rumor` or `gossip.flush`.
         pub interval: Duration = ms(200) => "gossip.intervalMs" in 10..=60_000,
         /// Number of members that are contacted in each round. It affects small writes only if you also change
-        /// `gossip.mode` or `gossip.rumor`.
+        /// `gossip.mode`, `gossip.rumor` or `gossip.flush`.
         pub fanout: usize = 3 => "gossip.fanout" in 1..=16,
+        /// Sends a new write to peers immediately. With `false`, a write waits for the next gossip round at every
+        /// hop, as in the literature, and does not use the relay tree.
+        pub flush: bool = true => "gossip.flush",
         /// Number of members to which a new rumor is sent without waiting for a gossip round.
         pub flush_peers: usize = 4 => in 1..=16,
         /// When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N
         /// members, and `{ feedback, loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
         pub interest: Interest = Interest::Adaptive => "gossip.rumor",
-        /// Enables the relay tree, which also requires push-pull mode and adaptive interest. Simulations
-        /// disable it to get a member that does not relay.
+        /// Enables the relay tree, which also requires push-pull mode, adaptive interest and the flush.
+        /// Simulations disable it to get a member that does not relay.
         #[doc(hidden)]
         pub relay: bool = true,
         /// Size ratio between consecutive blocks of the relay tree (`T2`). Must be odd and at least 3.
@@ -124,12 +127,22 @@ options! {
 impl Gossip {
     /// The capability bits that follow from these settings.
     pub(crate) fn capabilities(&self) -> u64 {
-        if self.mode == Mode::PullOnly { POLLS_RUMORS } else { 0 }
+        if self.polls() { POLLS_RUMORS } else { 0 }
     }
 
     /// Whether records are replicated along the relay tree.
     pub(crate) fn has_tree(&self) -> bool {
-        self.relay && self.mode == Mode::PushPull && self.interest == Interest::Adaptive
+        self.relay && self.mode == Mode::PushPull && !self.exchanges()
+    }
+
+    /// Whether each gossip round exchanges entries with random peers in both directions (`R8`).
+    pub(crate) fn exchanges(&self) -> bool {
+        self.mode == Mode::PushPull && (self.interest != Interest::Adaptive || !self.flush)
+    }
+
+    /// Whether a member polls its peers in every gossip round, and responds to their polls (`R7`, `R8`).
+    pub fn polls(&self) -> bool {
+        self.mode == Mode::PullOnly || self.exchanges()
     }
 }
 

@@ -663,7 +663,7 @@ messages! {
             group: u64,
             births: Births,
         },
-        /// Requests the IDs of the receiver's hot entries (`R7`); answered by IHAVE if it has any. 3 B.
+        /// Requests the receiver's hot entries (`R7`, `R8`); answered by IHAVE or RECORD if it has any. 3 B.
         89 "rumor_poll" RumorPoll,
         /// Requests the tables of the receiver's coverage whose digests differ from these (`S7`).
         90 "coverage_poll" CoveragePoll { writers: u32, keys: u32 },
