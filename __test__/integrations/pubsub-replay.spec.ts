@@ -468,3 +468,106 @@ test('a fetch does not bring back events that are older than keepMs', async (t) 
   events.publish('posts', 2)
   t.deepEqual(numbers(await take(events.subscribe('posts', { lastEventId: '0' }), 1)), [2])
 })
+
+/** Publishes one event, and returns the ID that a client gets with it. */
+async function publishForId(events: HearsayEvents<Posts>, post: number): Promise<string | undefined> {
+  const reader = events.subscribe('posts')
+  await events.publish('posts', post)
+  const [[id] = []] = await take(reader, 1)
+  await reader.return?.()
+  return id
+}
+
+/** Resumes a client, and lists the calls of `onGap` and its first `count` events in order. */
+async function resumeWithGaps(
+  events: HearsayEvents<Posts>,
+  lastEventId: string | undefined,
+  count: number,
+): Promise<(number | 'gap')[]> {
+  const seen: (number | 'gap')[] = []
+  const reader = events.subscribe('posts', { lastEventId, onGap: () => seen.push('gap') })
+  for (let n = 0; n < count; n++) seen.push(...numbers(await take(reader, 1)))
+  await reader.return?.()
+  return seen
+}
+
+/** Room for two small events. */
+const TWO_EVENTS = { keepMs: 600_000, keepBytesMax: 1_200 }
+
+test('onGap reports evicted events before the replay, but only if the client lacks them', async (t) => {
+  await using cluster = await Cluster.start()
+  const events = new HearsayEvents<Posts>(cluster, TWO_EVENTS)
+  const ids = []
+  for (const post of [0, 1, 2, 3]) ids.push(await publishForId(events, post))
+  t.deepEqual(await resumeWithGaps(events, ids[0], 2), ['gap', 2, 3])
+  t.deepEqual(await resumeWithGaps(events, ids[1], 2), [2, 3])
+  t.deepEqual(await resumeWithGaps(events, ids[2], 1), [3])
+  t.deepEqual(await resumeWithGaps(events, '0', 2), [2, 3])
+})
+
+test('onGap reports the events that another server has evicted', async (t) => {
+  await using a = await Cluster.start({ failureDetector: { patienceMs: 30_000 } })
+  const publisher = new HearsayEvents<Posts>(a, TWO_EVENTS)
+  const lastEventId = await publishForId(publisher, 0)
+  for (const post of [1, 2, 3]) await publishForId(publisher, post)
+  // The broadcasts must predate the second server, or it would receive them without a fetch.
+  await sleep(1_100)
+  await using b = await Cluster.start({ seeds: [a.self.address], failureDetector: { patienceMs: 30_000 } })
+  await b.waitFor({ members: 2, timeoutMs: 60_000 })
+  let gaps = 0
+  new HearsayEvents<Posts>(b, { keepMs: 600_000 }).subscribe('posts', { lastEventId, onGap: () => gaps++ })
+  await until(() => gaps > 0)
+  t.is(gaps, 1)
+})
+
+test('onGap reports expired events, but not a quiet topic that the server has kept subscribing to', async (t) => {
+  await using cluster = await Cluster.start()
+  const events = new HearsayEvents<Posts>(cluster, { keepMs: 50 })
+  // This reader keeps the server's subscription open.
+  events.subscribe('posts')
+  const ids = [await publishForId(events, 0), await publishForId(events, 1)]
+  await sleep(60)
+  // An event of any topic removes the expired ones.
+  await events.publish('others' as 'posts', 0)
+  const gaps: number[] = []
+  const readers = ids.map((lastEventId, index) =>
+    events.subscribe('posts', { lastEventId, onGap: () => gaps.push(index) }),
+  )
+  await until(() => gaps.length > 0)
+  await events.publish('posts', 2)
+  for (const reader of readers) t.deepEqual(numbers(await take(reader, 1)), [2])
+  t.deepEqual(gaps, [0])
+})
+
+test('onGap reports an old ID that no server knows, and a malformed ID', async (t) => {
+  await using before = await Cluster.start()
+  const oldId = await publishForId(new HearsayEvents<Posts>(before), 0)
+  await sleep(60)
+  await using cluster = await Cluster.start()
+  const events = new HearsayEvents<Posts>(cluster, { keepMs: 50 })
+  const gaps: unknown[] = []
+  for (const lastEventId of [undefined, '', 'not an ID', oldId])
+    events.subscribe('posts', { lastEventId, onGap: () => gaps.push(lastEventId) })
+  await until(() => gaps.includes(oldId))
+  t.deepEqual(gaps, ['not an ID', oldId])
+})
+
+test('onGap reports a server that does not send its events', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters.map((cluster) => new HearsayEvents<Posts>(cluster, { keepMs: 600_000 }))
+  const lastEventId = await publishForId(b as HearsayEvents<Posts>, 0)
+  tc.partition([0], [1])
+  await a?.publish('posts', 1)
+  await b?.publish('posts', 2)
+  t.deepEqual(await resumeWithGaps(b as HearsayEvents<Posts>, lastEventId, 1), ['gap', 2])
+  tc.heal()
+})
+
+test('a failure of onGap aborts the subscription, and onGap must be a function', async (t) => {
+  await using cluster = await Cluster.start()
+  const events = new HearsayEvents<Posts>(cluster)
+  const cause = new Error('cannot reload')
+  const reader = events.subscribe('posts', { lastEventId: '!', onGap: () => Promise.reject(cause) })
+  t.is((await t.throwsAsync(reader.next(), { name: 'AbortError' })).cause, cause)
+  t.throws(() => events.subscribe('posts', { onGap: 'reload' as never }), { code: 'ERR_HEARSAY_ARGUMENT' })
+})

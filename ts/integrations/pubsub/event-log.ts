@@ -30,6 +30,7 @@ import { shared } from '../common/shared.js'
 import { topicOf } from '../common/topic.js'
 import { values } from '../common/values.js'
 import { formatId, parseId, type ReplayCursor } from './event-id.js'
+import { type EventMark, isWireRemoval, lacksEvent, mayHaveGap, type WireRemoval } from './gaps.js'
 
 const HISTORY_TOPIC = 'history'
 const TRANSFER_TOPIC = 'take'
@@ -101,12 +102,22 @@ interface Reader {
    */
   cursor: ReplayCursor | undefined
   cursorExpiresAt: number
+  onGap: (() => unknown) | undefined
+}
+
+/** Where a reader starts, and how it is cancelled and notified. `SubscribeOptions` describes the fields. */
+export interface ReaderOptions {
+  lastEventId: string | undefined
+  signal: AbortSignal | undefined
+  onGap: (() => unknown) | undefined
 }
 
 interface Topic {
   name: string
   /** The events kept for replay, keyed by publisher ID plus sequence number. */
   retained: Map<string, RetainedEvent>
+  /** The newest event that has expired or was evicted, on this server or on one that it fetched from. */
+  lastRemoved: EventMark | undefined
   /**
    * By publisher ID: the sequence number and arrival time of its last event. The most recent publisher is
    * last.
@@ -123,10 +134,10 @@ interface Topic {
   /** When a reader last closed, by `performance.now()`. */
   readerClosedAt: number
   /**
-   * Resolves when this topic's past events have been fetched from the other servers. Undefined if the next
-   * client that resumes must start a fetch.
+   * Resolves when this topic's past events have been fetched from the other servers, to whether all of them
+   * responded. Undefined if the next client that resumes must start a fetch.
    */
-  historyFetched: Promise<void> | undefined
+  historyFetched: Promise<boolean> | undefined
 }
 
 /** Requests a page of a server's retained events for these topics, starting after the position `from`. */
@@ -141,6 +152,8 @@ type TransferredEvent = [topic: string, ageMs: number, ...WireEvent]
 interface HistoryPage {
   events: [topic: number, ageMs: number, ...WireEvent][]
   from?: HistoryRequest['from']
+  /** Only in the last page. Servers of release 939345cd omit it. */
+  removed?: WireRemoval[]
 }
 
 /**
@@ -156,6 +169,7 @@ const isTransfer = listOf(tupleOf<TransferredEvent>(isString, isNumber, ...WIRE_
 const isHistoryPage = recordOf<HistoryPage>({
   events: listOf(tupleOf<HistoryPage['events'][number]>(isCount, isNumber, ...WIRE_EVENT_VALIDATORS)),
   from: optional(isPosition),
+  removed: optional(listOf(isWireRemoval)),
 })
 
 /**
@@ -186,7 +200,7 @@ export class EventLog {
   #lastSequence = 0
   /** The last sequence number that this leaving server has handed over, and the IDs of its peers at that time. */
   #transferred = { upTo: 0, peers: [] as string[] }
-  #fetchBatch: { topics: string[]; done: Promise<void> } | undefined
+  #fetchBatch: { topics: string[]; done: Promise<boolean> } | undefined
   #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -236,7 +250,7 @@ export class EventLog {
     return sent
   }
 
-  subscribe(name: string, lastEventId: string | undefined, signal: AbortSignal | undefined): Events {
+  subscribe(name: string, { lastEventId, signal, onGap }: ReaderOptions): Events {
     const topic = this.#getOrCreateTopic(name)
     this.#listen(topic)
     const { controller, unlink } = linkedAbortController(signal)
@@ -265,9 +279,12 @@ export class EventLog {
       live: cursor === undefined,
       cursor,
       cursorExpiresAt: 0,
+      onGap,
     }
     topic.readers.set(stream, reader)
     if (cursor !== undefined) void this.#replayMissedEvents(topic, reader, cursor)
+    // A malformed ID replays nothing. Let the caller have its iterator first.
+    else if (lastEventId) void Promise.resolve().then(() => reportGap(topic, reader))
     return stream
   }
 
@@ -276,6 +293,7 @@ export class EventLog {
     return getOrMake(this.#topics, name, () => ({
       name,
       retained: new Map(),
+      lastRemoved: undefined,
       last: new Map(),
       readers: new Map(),
       unsubscribe: undefined,
@@ -341,12 +359,15 @@ export class EventLog {
   /** Replays the events that a client missed, then switches its reader to live delivery. */
   async #replayMissedEvents(topic: Topic, reader: Reader, cursor: ReplayCursor): Promise<void> {
     topic.historyFetched ??= this.#fetchHistory(topic.name)
-    await topic.historyFetched
-    const since = performance.now() - (epochMs() - cursor.since)
-    const missed = [...topic.retained.values()].filter(({ wire: [publisher, number], at }) => {
-      const last = cursor.numbers.get(publisher)
-      return last === undefined ? at > since : number > last
-    })
+    const isFetched = await topic.historyFetched
+    const now = performance.now()
+    const epochOffset = epochMs() - now
+    const client = { since: cursor.since - epochOffset, numbers: cursor.numbers }
+    const missed = [...topic.retained.values()].filter((event) => lacksEvent(client, markOf(event)))
+    const { retained, lastRemoved, subscribedAt } = topic
+    const knownSince = Math.min(now - this.#keepMs, subscribedAt - epochOffset)
+    const isComplete = isFetched && !mayHaveGap(client, { retained, lastRemoved, knownSince })
+    if (!isComplete && !requestsWholeBuffer(cursor)) void reportGap(topic, reader)
     reader.options.max += missed.length
     for (const { wire } of sortForReplay(missed)) {
       const [publisher, number, data] = wire
@@ -389,7 +410,8 @@ export class EventLog {
       topic.unsubscribe = undefined
       topic.historyFetched = undefined
       topic.last.clear()
-      if (topic.retained.size === 0) this.#topics.delete(name)
+      const hasRecentEviction = topic.lastRemoved !== undefined && topic.lastRemoved.at + this.#keepMs > now
+      if (topic.retained.size === 0 && !hasRecentEviction) this.#topics.delete(name)
     }
     this.#sweepTimer = this.#topics.size === 0 ? undefined : this.#scheduleSweep()
   }
@@ -400,15 +422,17 @@ export class EventLog {
 
   /**
    * Fetches a topic's past events from all other servers. Calls within `BATCH_DELAY_MS` share one request.
-   * Never rejects.
+   * Resolves to false if some may be missing, and never rejects.
    */
-  #fetchHistory(topic: string): Promise<void> {
+  #fetchHistory(topic: string): Promise<boolean> {
     let batch = this.#fetchBatch
     if (batch === undefined || batch.topics.length === BATCH_TOPICS_MAX) {
       const topics: string[] = []
       const done = sleep(BATCH_DELAY_MS).then(async () => {
         if (this.#fetchBatch?.topics === topics) this.#fetchBatch = undefined
-        if (!(await this.#fetchFromAll(topics))) this.#invalidateHistory(topics)
+        const isComplete = await this.#fetchFromAll(topics)
+        if (!isComplete) this.#invalidateHistory(topics)
+        return isComplete
       })
       batch = { topics, done }
       this.#fetchBatch = batch
@@ -464,6 +488,11 @@ export class EventLog {
         for (const [index, ageMs, ...wire] of history.events) {
           const topic = this.#topics.get(topics[index] ?? '')
           if (topic !== undefined) this.#retainEvent(topic, wire, now - ageMs)
+        }
+        for (const [index, ageMs, publisher, number] of history.removed ?? []) {
+          const topic = this.#topics.get(topics[index] ?? '')
+          if (topic === undefined || topic.retained.has(publisher + number)) continue
+          recordRemoval(topic, { publisher, number, at: now - ageMs })
         }
         from = history.from
       }
@@ -578,15 +607,43 @@ export class EventLog {
         events.push([index, now - at, ...wire])
       }
     }
-    return { events }
+    return { events, removed: this.#lastRemovals(topics, now) }
+  }
+
+  #lastRemovals(topics: readonly string[], now: number): WireRemoval[] {
+    return topics.flatMap((name, index): WireRemoval[] => {
+      const removed = this.#topics.get(name)?.lastRemoved
+      return removed === undefined ? [] : [[index, now - removed.at, removed.publisher, removed.number]]
+    })
   }
 }
 
 const isAfter = (a: HistoryRequest['from'], b: HistoryRequest['from']): boolean =>
   a[0] > b[0] || (a[0] === b[0] && a[1] > b[1])
 
-function removeFromTopic({ topic, wire: [publisher, number] }: RetainedEvent): void {
-  topic.retained.delete(publisher + number)
+const markOf = ({ wire: [publisher, number], at }: RetainedEvent): EventMark => ({ publisher, number, at })
+
+function removeFromTopic(event: RetainedEvent): void {
+  const mark = markOf(event)
+  event.topic.retained.delete(mark.publisher + mark.number)
+  recordRemoval(event.topic, mark)
+}
+
+function recordRemoval(topic: Topic, removed: EventMark): void {
+  if (topic.lastRemoved === undefined || topic.lastRemoved.at <= removed.at) topic.lastRemoved = removed
+}
+
+/** Whether the client sent the ID `'0'`, which continues after no event and so has no gap. */
+const requestsWholeBuffer = ({ since, numbers }: ReplayCursor): boolean => since === 0 && numbers.size === 0
+
+/** Calls an open reader's `onGap`. If that fails, the reader is aborted, so that the gap is not hidden. */
+async function reportGap({ readers }: Topic, { stream, onGap, controller }: Reader): Promise<void> {
+  if (!readers.has(stream)) return
+  try {
+    await onGap?.()
+  } catch (error) {
+    controller.abort(error)
+  }
 }
 
 const sizeOf = ([, , data]: WireEvent): number => data.length + EVENT_OVERHEAD_BYTES

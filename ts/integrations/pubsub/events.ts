@@ -1,5 +1,5 @@
 import type { ClusterSource } from '../../any-cluster.js'
-import { notPromise } from '../../common/check.js'
+import { argument, callable, notPromise } from '../../common/check.js'
 import { FirstUse } from '../../first-use.js'
 import { numberOrDefault } from '../common/host-number.js'
 import { type EventLog, eventLogOf } from './event-log.js'
@@ -23,6 +23,14 @@ export interface SubscribeOptions {
   lastEventId?: string | null | undefined
   /** Aborting this signal cancels the subscription with an `AbortError`. */
   signal?: AbortSignal | undefined
+  /**
+   * Called before the replay if events after `lastEventId` may be missing from it, for example because they
+   * have expired. Make the client reload its data.
+   *
+   * The subscription continues, and does not wait for a returned promise. If the function throws or rejects,
+   * the loop throws an `AbortError` with that `cause`.
+   */
+  onGap?: (() => unknown) | undefined
 }
 
 /**
@@ -74,16 +82,17 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
   /**
    * Iterates over a topic's events and their IDs, from now or after `lastEventId`.
    *
-   * @throws `ERR_HEARSAY_STOPPED`. The loop throws an `AbortError` if it falls over 10,000 new events behind
-   * or the member stops. The client can then resume from its last ID.
+   * @throws `ERR_HEARSAY_ARGUMENT` or `ERR_HEARSAY_STOPPED`. The loop throws an `AbortError` if it falls over
+   * 10,000 new events behind or the member stops. The client can then resume from its last ID.
    */
   subscribe<K extends keyof Events & string>(
     topic: K,
     options: SubscribeOptions = {},
   ): AsyncIterableIterator<[id: string, data: Events[K]]> {
-    const { lastEventId, signal } = notPromise(options)
+    const { lastEventId, signal, onGap } = notPromise(options)
+    if (onGap !== undefined) argument(callable, onGap, 'onGap')
     const subscribe = (log: EventLog): AsyncIterableIterator<unknown> =>
-      log.subscribe(topic, lastEventId ?? undefined, signal)
+      log.subscribe(topic, { lastEventId: lastEventId ?? undefined, signal, onGap })
     const { running } = this.#log
     const events = running === undefined ? delegateTo(this.#log.use(subscribe)) : subscribe(running)
     return events as AsyncIterableIterator<[string, never]>

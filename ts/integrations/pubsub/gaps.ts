@@ -1,0 +1,60 @@
+import { isCount, isNumber, isString, tupleOf } from '../../common/shapes.js'
+
+/** Identifies an event, and says when it was published, by `performance.now()`. */
+export interface EventMark {
+  publisher: string
+  number: number
+  at: number
+}
+
+/** In a page of past events: the newest event of a topic that the server no longer has. */
+export type WireRemoval = [topic: number, ageMs: number, publisher: string, number: number]
+export const isWireRemoval: (value: unknown) => value is WireRemoval = tupleOf<WireRemoval>(
+  isCount,
+  isNumber,
+  isString,
+  isCount,
+)
+
+/** The events that a client has: a `ReplayCursor` whose time is by `performance.now()`. */
+export interface ClientPosition {
+  since: number
+  numbers: ReadonlyMap<string, number>
+}
+
+/** What a server knows of a topic's past. Times are by `performance.now()`. */
+export interface TopicPast {
+  /** The retained events, keyed by publisher ID plus sequence number. */
+  retained: ReadonlyMap<string, { at: number }>
+  /** The newest event that has expired or was evicted, on this server or on one that it fetched from. */
+  lastRemoved: EventMark | undefined
+  /** Every event after this time is retained, or is no newer than `lastRemoved`. */
+  knownSince: number
+}
+
+/** Whether the client has not received this event. */
+export function lacksEvent(
+  { since, numbers }: ClientPosition,
+  { publisher, number, at }: EventMark,
+): boolean {
+  const last = numbers.get(publisher)
+  return last === undefined ? at > since : number > last
+}
+
+/**
+ * Whether the client may lack an event that is no longer retained. Publishers number their events across all
+ * topics, so the numbers alone do not show that.
+ */
+export function mayHaveGap(client: ClientPosition, past: TopicPast): boolean {
+  if (past.lastRemoved !== undefined && lacksEvent(client, past.lastRemoved)) return true
+  return lastReceivedAt(client, past) < past.knownSince
+}
+
+/** The latest time at which the client is known to have been up to date. */
+function lastReceivedAt({ since, numbers }: ClientPosition, { retained, lastRemoved }: TopicPast): number {
+  const times = [...numbers].map(([publisher, number]) => {
+    if (lastRemoved?.publisher === publisher && lastRemoved.number === number) return lastRemoved.at
+    return retained.get(publisher + number)?.at ?? since
+  })
+  return Math.max(since, ...times)
+}
