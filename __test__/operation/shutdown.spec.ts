@@ -152,6 +152,23 @@ test('a draining member gets load-balanced requests only if no other member can 
   await ended
 })
 
+test('shutdown() warns once if the tags have no room for the draining tag', async (t) => {
+  const shutDownWith = async (tagBytes: number): Promise<string[]> => {
+    const warnings: string[] = []
+    const logger = { warn: (_fields: object, message: string) => void warnings.push(message) }
+    const tags = { a: 'x'.repeat(250), b: 'x'.repeat(tagBytes - 256) }
+    const cluster = await Cluster.start({ tags, logger })
+    const closed = gate()
+    const ended = cluster.shutdown({ server: { close: () => closed.opened }, delayMs: 0, timeoutMs: 600_000 })
+    cluster.emit('memberUpdated', cluster.self)
+    closed.open()
+    await ended
+    return warnings.filter((message) => message.includes('tags'))
+  }
+  t.deepEqual(await shutDownWith(490), [])
+  t.deepEqual(await shutDownWith(491), ['the tags have no room for the draining tag'])
+})
+
 /** TLS with a pre-shared key, which needs no certificate. */
 const SHARED = { ciphers: 'PSK', maxVersion: 'TLSv1.2' } as const
 const psk = Buffer.alloc(32, 7)

@@ -4,7 +4,7 @@ import { Server as NetServer } from 'node:net'
 import { nativeOf } from '../addon/natives.js'
 import { handOverEarly } from '../common/attached.js'
 import { type Check, integer, object, wrong } from '../common/check.js'
-import { attempt } from '../common/errors.js'
+import { attempt, codeOf } from '../common/errors.js'
 import { DRAINING_TAG } from '../common/member.js'
 import { after, clearInterval, performance, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
@@ -226,10 +226,19 @@ export function defaultDelayMs(cluster: OperatedCluster): number {
 
 /** Tags this member, so that callers send their load-balanced requests to other members. */
 function announceDraining(cluster: OperatedCluster): void {
+  let hasWarned = false
+  const warnIfFull = (error: unknown): void => {
+    if (hasWarned || codeOf(error) !== 'ERR_HEARSAY_TAGS') return
+    hasWarned = true
+    internalsOf(cluster).log?.advise(
+      { tag: DRAINING_TAG },
+      'the tags have no room for the draining tag',
+      'This member gets its share of load-balanced requests until it leaves. Limit its tags to 490 bytes.',
+    )
+  }
   const addTag = (): void => {
     const { tags } = cluster.self
-    // If the tag does not fit, this member keeps serving its share of the requests until it leaves.
-    if (!(DRAINING_TAG in tags)) cluster.updateTags({ ...tags, [DRAINING_TAG]: 'true' }).catch(() => {})
+    if (!(DRAINING_TAG in tags)) cluster.updateTags({ ...tags, [DRAINING_TAG]: 'true' }).catch(warnIfFull)
   }
   addTag()
   // The application may replace its tags during the shutdown.
