@@ -1,10 +1,10 @@
-import { closeSync, openSync, readdirSync, readFileSync, readSync } from 'node:fs'
+import { closeSync, openSync, readdirSync, readSync } from 'node:fs'
 // Import the whole module, because webpack replaces a `createRequire` that is imported by name.
 import Module from 'node:module'
-import { dirname, join } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { join, resolve } from 'node:path'
 import type * as Binding from '../native/hearsay.cjs'
 import {
+  causeMessages,
   explainBundled,
   explainLoadFailure,
   type Libc,
@@ -16,6 +16,7 @@ import {
 } from './addon/platform.js'
 import { attempt, HearsayError } from './common/errors.js'
 import { version } from './common/version.js'
+import { findInstallation, runningFile } from './installation.js'
 
 export type {
   BlockedLoops,
@@ -48,8 +49,7 @@ function loadAddon(): typeof Binding {
   const libc = process.platform === 'linux' ? executableLibc() : null
   let addon: typeof Binding
   try {
-    const require = Module.createRequire(isPackaged() ? import.meta.url : findInstalledEntryFile())
-    addon = loadMusl(require, libc) ?? (require('../native/hearsay.cjs') as typeof Binding)
+    addon = requireAddon(libc)
   } catch (cause) {
     if (cause instanceof HearsayError) throw cause
     const text = explainLoadFailure(currentPlatform(libc), cause, attempt(builtPlatforms))
@@ -61,43 +61,28 @@ function loadAddon(): typeof Binding {
   throw new HearsayError('ERR_HEARSAY_ADDON', text)
 }
 
+/** Loads the binary through the package's loader, or directly if a bundle runs without the package. */
+function requireAddon(libc: Libc | null): typeof Binding {
+  const root = findInstallation()?.root
+  if (root !== undefined) {
+    const require = Module.createRequire(join(root, 'dist', 'index.cjs'))
+    return loadMusl(require, libc) ?? (require('../native/hearsay.cjs') as typeof Binding)
+  }
+  const path = process.env.NAPI_RS_NATIVE_LIBRARY_PATH
+  if (!path) throw new HearsayError('ERR_HEARSAY_ADDON', explainBundled(runningFile()))
+  try {
+    return Module.createRequire(process.execPath)(resolve(path)) as typeof Binding
+  } catch (cause) {
+    const text = `the native addon cannot be loaded from NAPI_RS_NATIVE_LIBRARY_PATH: ${causeMessages(cause).join('; ')}`
+    throw new HearsayError('ERR_HEARSAY_ADDON', text, { cause })
+  }
+}
+
 /** The platform suffixes of the binaries inside the installed package. */
 function builtPlatforms(): string[] {
-  const files = readdirSync(join(dirname(findInstalledEntryFile()), '../native'))
+  const root = findInstallation()?.root
+  const files = root === undefined ? [] : readdirSync(join(root, 'native'))
   return files.flatMap((file) => /^hearsay\.([\w-]+)\.node$/.exec(file)?.[1] ?? [])
-}
-
-/**
- * Whether this file runs from the installed package, one directory below its `package.json`. False if a
- * bundler has copied the code elsewhere.
- */
-function isPackaged(): boolean {
-  const manifest = attempt(() => {
-    // Use `readFileSync`, because a bundler would copy a required file into the bundle.
-    const root = dirname(dirname(fileURLToPath(import.meta.url)))
-    return JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { name?: string }
-  })
-  return manifest?.name === 'hearsay'
-}
-
-/**
- * Returns the path of `dist/index.cjs` in the installed package, so that bundled code can load the addon
- * relative to it. The package is resolved from the bundle, then the main script, then the working directory.
- */
-function findInstalledEntryFile(): string {
-  // Prefer `__filename`, which is the bundle's path. Bundlers replace `import.meta.url` with the source
-  // file's path.
-  const bundle = typeof __filename === 'undefined' ? import.meta.url : __filename
-  let cause: unknown
-  for (const from of [bundle, process.argv[1], join(process.cwd(), 'bundle.js')]) {
-    if (from === undefined) continue
-    try {
-      return join(dirname(Module.createRequire(from).resolve('hearsay/package.json')), 'dist', 'index.cjs')
-    } catch (error) {
-      cause ??= error
-    }
-  }
-  throw new HearsayError('ERR_HEARSAY_ADDON', explainBundled(bundle), { cause })
 }
 
 /**

@@ -19,10 +19,10 @@ const SAYS = ['beta true', 'hello', 'token N']
  * Packs the library and installs it in `folder/app`.
  *
  * @param {string} folder
- * @param {string} [binaries]
+ * @param {{ binaries?: string, name?: string, alias?: string }} [options] the library is published as `name`, and installed as `alias`
  */
-export async function install(folder, binaries) {
-  const { root, platforms } = await stage(folder, binaries)
+export async function install(folder, { binaries, name = 'hearsay', alias = name } = {}) {
+  const { root, platforms } = await stage(folder, binaries, name)
   const packages = await pack(
     [root, ...platforms.map((platform) => platform.folder)],
     join(folder, 'tarballs'),
@@ -32,7 +32,7 @@ export async function install(folder, binaries) {
   try {
     const cache = join(folder, 'cache')
     const line = ['install', '--prefix', app, '--registry', url, '--cache', cache, '--no-audit', '--no-fund']
-    await must([...tools.npm, ...line, packages[0].name], { cwd: folder })
+    await must([...tools.npm, ...line, alias === name ? name : `${alias}@npm:${name}`], { cwd: folder })
   } finally {
     await close()
   }
@@ -96,7 +96,7 @@ export async function runExamples(app, node = [process.execPath], examples = exa
 if (isMain(import.meta.url)) {
   const text = { type: 'string' }
   const { values } = parseArgs({ options: { into: text, binaries: text, node: { ...text, multiple: true } } })
-  const got = await install(values.into ?? temporary('packed'), values.binaries)
+  const got = await install(values.into ?? temporary('packed'), { binaries: values.binaries })
   const examples = []
   for (const node of values.node ?? [process.execPath]) examples.push(...(await runExamples(got.app, [node])))
   console.log(JSON.stringify({ ...got, examples }))

@@ -77,7 +77,7 @@ test('how to install hearsay is said in one way, which a release changes everywh
     cpSync(join(root, file), join(copy, file))
   write('after', copy)
   const readme = readFileSync(join(copy, 'README.md'), 'utf8')
-  t.regex(readme, /<!-- <install> -->\n```sh\nnpm install hearsay\n```/)
+  t.regex(readme, /<!-- <install> -->\n```sh\nnpm install hearsay(@npm:\S+)?\n```/)
   t.notRegex(readme, /not on npm/)
   t.notRegex(readFileSync(join(copy, 'examples/deployment/Dockerfile'), 'utf8'), /tgz/)
 })

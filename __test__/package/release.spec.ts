@@ -32,7 +32,7 @@ function run(program: string, args: string[], cwd: string, env: NodeJS.ProcessEn
 /** Copies the parts of the repository that the steps of a release read. */
 function copy(name: string): string {
   const into = join(folder, name)
-  const parts = ['scripts', 'crates', 'native', 'examples/deployment', 'docs/start/getting-started.md']
+  const parts = ['scripts', 'crates', 'native', 'examples/deployment', 'docs/start', 'docs/production']
   const files = ['package.json', 'package-lock.json', 'Cargo.toml', 'Cargo.lock', 'CHANGELOG.md', 'README.md']
   for (const part of [...parts, ...files, 'docs/.vitepress/pages.mjs'])
     cpSync(join(root, part), join(into, part), {
@@ -56,6 +56,8 @@ test('the steps before a release, for the first version and for later ones', asy
     )
   }
   t.is((await release(clone, 'published')).code, 0)
+  for (const page of ['CHANGELOG.md', 'README.md', 'docs/production/upgrading.md'])
+    t.notRegex(readFileSync(join(clone, page), 'utf8'), /on npm yet/, page)
   dated(version)
   t.like(await release(clone, 'check', `v${version}`), { code: 0, stderr: '' })
 
@@ -79,6 +81,15 @@ test('the steps before a release, for the first version and for later ones', asy
     (await release(clone, 'check')).stderr,
     `native/hearsay.cjs says ${version}, package.json 1.0.0-beta.2\n`,
   )
+})
+
+test('under a scoped name, the texts install the library by an alias', async (t) => {
+  const clone = copy('scoped')
+  const manifest = JSON.parse(readFileSync(join(clone, 'package.json'), 'utf8'))
+  writeFileSync(join(clone, 'package.json'), JSON.stringify({ ...manifest, release: { name: '@a/b' } }))
+  t.is((await release(clone, 'published')).code, 0)
+  for (const file of ['README.md', 'docs/start/getting-started.md', 'examples/deployment/Dockerfile'])
+    t.regex(readFileSync(join(clone, file), 'utf8'), /npm install .*hearsay@npm:@a\/b$/m, file)
 })
 
 test('nothing is packed for a release while its texts are of an unpublished version', async (t) => {
@@ -108,8 +119,11 @@ test('a release that broke off goes on where it was, whatever npm warns of', asy
   const { packageOf, TARGETS } = await import(pathToFileURL(targets).href)
   // @ts-expect-error: a script without types
   const { pack } = await import('../../scripts/release/stage.mjs')
-  const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
-  const names: string[] = [...TARGETS.map(({ suffix }: { suffix: string }) => packageOf(suffix)), 'hearsay']
+  const {
+    version,
+    release: { name: library },
+  } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+  const names: string[] = [...TARGETS.map(({ suffix }: { suffix: string }) => packageOf(suffix)), library]
   const folders = names.map((name) => {
     const into = join(folder, 'packages', name)
     mkdirSync(into, { recursive: true })
@@ -172,5 +186,5 @@ test('a release that broke off goes on where it was, whatever npm warns of', asy
   t.is(whole.code, 0, whole.stderr)
   t.is(whole.stdout.match(/ is published already$/gm)?.length, 1)
   t.deepEqual([...published.keys()].sort(), [...names].sort())
-  t.is([...published.keys()].at(-1), 'hearsay')
+  t.is([...published.keys()].at(-1), library)
 })

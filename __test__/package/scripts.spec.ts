@@ -181,7 +181,7 @@ test('installed from a git URL without Rust, it says what is missing and what to
   const { code, stderr } = await node(join(clone, 'scripts/build/setup.mjs'), ['--prepare'], { PATH: clone })
   t.is(code, 1)
   t.regex(stderr, /needs Rust .*https:\/\/rustup\.rs/)
-  t.regex(stderr, /`npm install hearsay` brings the published binary/)
+  t.regex(stderr, /a tarball from `npm run pack` brings the binary/)
 })
 
 test('scripts run when they are called through a symbolic link, as under /var on macOS', async (t) => {

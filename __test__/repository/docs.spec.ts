@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url'
 import test from 'ava'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
-const { contents, PAGES, placeOf, SITE } = await import(
+const { contents, PAGES, placeOf, REPOSITORY, SITE } = await import(
   new URL('../../docs/.vitepress/pages.mjs', import.meta.url).href
 )
 const SKIPPED = new Set(['node_modules', 'target', 'dist', 'api', 'npm'])
@@ -37,12 +37,16 @@ function hasTarget(file: string, heading?: string): boolean {
   return headings.some(([, text = '']) => anchor(text) === heading)
 }
 
+/** Shipped pages link to sources by URL, because the package has no sources. */
+const SOURCES = `${REPOSITORY}/blob/main/`
+
 /** Links of a page that lead nowhere. */
 function deadLinks(page: string): string[] {
   const links = [...readFileSync(page, 'utf8').matchAll(/\]\(([^)\s]+)\)/g)].map(([, link = '']) => link)
   return links.filter((link) => {
-    if (/^[a-z]+:/.test(link)) return false
     const [path = '', heading] = link.split('#')
+    if (path.startsWith(SOURCES)) return !hasTarget(join(root, path.slice(SOURCES.length)), heading)
+    if (/^[a-z]+:/.test(link)) return false
     return !hasTarget(path === '' ? page : join(dirname(page), path), heading)
   })
 }

@@ -82,9 +82,10 @@ test('internals.ts imports only types from the directories above common', (t) =>
 })
 
 test('directories import only from lower layers', (t) => {
-  // `native.ts` belongs to `addon`. It is at the top level because it locates the package relative to itself.
+  // These belong to `addon`. They are at the top level because they locate the package relative to themselves.
+  const addonFiles = ['native.ts', 'installation.ts']
   const layerOf = (name: string): number =>
-    LAYERS.indexOf(name === 'native.ts' ? 'addon' : (posix.dirname(name).split('/')[0] ?? ''))
+    LAYERS.indexOf(addonFiles.includes(name) ? 'addon' : (posix.dirname(name).split('/')[0] ?? ''))
   for (const source of sources) {
     t.true(layerOf(source.name) >= 0, `${source.name} is in an unknown directory`)
     for (const { from } of imports(source)) {

@@ -210,7 +210,7 @@ if (isMain(import.meta.url) && !(given('--prepare') && isOnlyInstalling())) {
     say(error.message)
     if (process.argv.includes('--prepare')) {
       say(
-        'a git URL brings the sources only; `npm install hearsay` brings the published binary and compiles nothing',
+        'a git URL brings only the sources; a tarball from `npm run pack` brings the binary and compiles nothing',
       )
     }
     process.exitCode = 1

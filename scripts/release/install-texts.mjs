@@ -6,11 +6,21 @@ import { ROOT } from '../build/tools.mjs'
 
 const shellBlock = (text) => `\`\`\`sh\n${text}\n\`\`\``
 
+const { name } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).release
+
+/** What users pass to `npm install`. The alias keeps the manual's imports valid under another name. */
+const SPECIFIER = name === 'hearsay' ? name : `hearsay@npm:${name}`
+
 const NEEDS = 'Node.js 20.19 or later on Linux, macOS or Windows'
 
 const BUILD = shellBlock(
   ['npm run setup', 'npm run pack', 'cd ../my-app && npm install ../hearsay/hearsay-0.1.0.tgz'].join('\n'),
 )
+
+const RELEASES = {
+  before: 'No version is on npm yet, so releases are commits that you build yourself.',
+  after: `Releases are published on npm as \`${name}\`. Those before 0.1.0 are commits of the repository.`,
+}
 
 /** For each file the texts for the time before and after the first release. */
 const TEXTS = {
@@ -20,7 +30,7 @@ const TEXTS = {
 ${BUILD}
 
 \`npm install --allow-git=root git+URL\` with the URL of this repository does the same [in one step](docs/production/toolchains.md#installing-from-git). The package runs only on the platform that built it, unless you [add a Linux binary](docs/production/toolchains.md#building-for-a-container). You need ${NEEDS}.`,
-    after: `${shellBlock('npm install hearsay')}
+    after: `${shellBlock(`npm install ${SPECIFIER}`)}
 
 You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,
   },
@@ -28,14 +38,16 @@ You need ${NEEDS}. The package includes a prebuilt binary and runs no install sc
     before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes [10 to 13 CPU minutes](../production/toolchains.md#build-times). Run these commands in a clone of its repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
 
 ${BUILD}`,
-    after: shellBlock('npm install hearsay'),
+    after: shellBlock(`npm install ${SPECIFIER}`),
   },
+  'CHANGELOG.md': RELEASES,
+  'docs/production/upgrading.md': RELEASES,
   'examples/deployment/Dockerfile': {
     before: `# hearsay is not on npm yet: put the packed file here. It needs a binary for this image, which a build on
 # macOS or Windows lacks: see docs/production/toolchains.md#building-for-a-container.
 COPY hearsay-0.1.0.tgz ./
 RUN npm install --no-audit --no-fund express@5 ./hearsay-0.1.0.tgz`,
-    after: 'RUN npm install --no-audit --no-fund express@5 hearsay',
+    after: `RUN npm install --no-audit --no-fund express@5 ${SPECIFIER}`,
   },
 }
 

@@ -78,8 +78,8 @@ async function isPublished(spec, version) {
 }
 
 async function publish(from, dry) {
-  const { name, version } = manifest
-  const names = [...TARGETS.map(({ suffix }) => packageOf(suffix)), name]
+  const { release, version } = manifest
+  const names = [...TARGETS.map(({ suffix }) => packageOf(suffix)), release.name]
   const fileOf = (one) => `${one.replace('@', '').replace('/', '-')}-${version}.tgz`
   const files = readdirSync(from)
   const missing = names.map(fileOf).filter((file) => !files.includes(file))

@@ -18,8 +18,14 @@ const write = (folder, manifest) =>
 
 /** The package.json for users. It lacks what only a clone needs, such as scripts that npm would run at the installation. */
 function published(manifest) {
-  const { scripts, devDependencies, allowScripts, overrides, napi, ava, ...rest } = manifest
+  const { scripts, devDependencies, allowScripts, overrides, napi, release, ava, ...rest } = manifest
   return { ...rest, files: rest.files.filter((name) => !name.endsWith('.node')) }
+}
+
+/** The entry for Next.js requires its own package by name; `scripts/build/compile.mjs` says why. */
+function renameSelfImport(root, name) {
+  const file = join(root, 'dist/integrations/next.cjs')
+  writeFileSync(file, readFileSync(file, 'utf8').replace("require('hearsay')", `require('${name}')`))
 }
 
 /**
@@ -27,13 +33,14 @@ function published(manifest) {
  *
  * @param {string} folder
  * @param {string} binaries where the `.node` files are
+ * @param {string} name the library's name in the registry
  * @returns {Promise<{ root: string, platforms: { suffix: string, folder: string, real: boolean }[] }>}
  */
-export async function stage(folder, binaries = join(ROOT, 'native')) {
+export async function stage(folder, binaries = join(ROOT, 'native'), name = read(ROOT).release.name) {
   const root = join(folder, 'hearsay')
   mkdirSync(join(root, 'native'), { recursive: true })
-  for (const name of FILES) cpSync(join(ROOT, name), join(root, name), { recursive: true })
-  for (const name of LOADER) cpSync(join(ROOT, 'native', name), join(root, 'native', name))
+  for (const file of FILES) cpSync(join(ROOT, file), join(root, file), { recursive: true })
+  for (const file of LOADER) cpSync(join(ROOT, 'native', file), join(root, 'native', file))
   stageManual(root)
   await must([...tools.napi, 'create-npm-dirs'], { cwd: root })
   const manifest = read(root)
@@ -44,7 +51,7 @@ export async function stage(folder, binaries = join(ROOT, 'native')) {
     if (real) cpSync(join(binaries, file), join(into, file))
     else writeFileSync(join(into, file), 'not built on this machine\n')
     const licences = [...LICENCES, COMPILED_IN]
-    for (const name of licences) cpSync(join(ROOT, name), join(into, name))
+    for (const licence of licences) cpSync(join(ROOT, licence), join(into, licence))
     const platform = read(into)
     write(into, { ...platform, files: [...platform.files, ...licences] })
     return { suffix, folder: into, real }
@@ -52,7 +59,8 @@ export async function stage(folder, binaries = join(ROOT, 'native')) {
   const optionalDependencies = Object.fromEntries(
     platforms.map(({ suffix }) => [packageOf(suffix), manifest.version]),
   )
-  write(root, { ...published(manifest), optionalDependencies })
+  write(root, { ...published(manifest), name, optionalDependencies })
+  renameSelfImport(root, name)
   return { root, platforms }
 }
 

@@ -8,6 +8,7 @@ declare const HEARSAY_VERSION: string | undefined
 
 /** The version of this package. */
 export function version(): string {
-  if (typeof HEARSAY_VERSION !== 'undefined') return HEARSAY_VERSION
-  return (createRequire(import.meta.url)('hearsay/package.json') as { version: string }).version
+  return typeof HEARSAY_VERSION === 'undefined'
+    ? (createRequire(import.meta.url)('../../package.json') as { version: string }).version
+    : HEARSAY_VERSION
 }

@@ -111,12 +111,14 @@ export type NextConfigSource =
 export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]) => Promise<NextConfig> {
   return async (...given) => {
     const own = await (typeof config === 'function' ? config(...given) : config)
-    const handler = (await loadNodeRuntime())?.handlerPath()
+    const node = await loadNodeRuntime()
+    const handler = node?.handlerPath()
+    const external = [...(own.serverExternalPackages ?? []), ...(node?.importNames() ?? [])]
     return {
       ...own,
       cacheHandler: own.cacheHandler ?? handler,
       cacheHandlers: { default: handler, ...own.cacheHandlers },
-      serverExternalPackages: [...new Set([...(own.serverExternalPackages ?? []), 'hearsay'])],
+      serverExternalPackages: [...new Set(external)],
     }
   }
 }

@@ -208,6 +208,30 @@ ${START}  return Response.json({ code })
       },
     ],
   },
+  // Next.js bundles the cache handler into the proxy, and must also copy the binary for that handler.
+  'next-standalone': {
+    packages: NEXT,
+    files: {
+      'next.config.mjs': `import { withHearsay } from 'hearsay/next'
+export default withHearsay({ output: 'standalone', outputFileTracingRoot: import.meta.dirname })
+`,
+      'proxy.js': 'export function proxy() {}\n',
+      'app/layout.js': 'export default ({ children }) => <html><body>{children}</body></html>\n',
+      'app/page.js': 'export default () => <p>hello</p>\n',
+      'copied.mjs': `import { cpSync, mkdtempSync, rmSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+const cwd = mkdtempSync(join(tmpdir(), 'standalone-'))
+process.on('exit', () => rmSync(cwd, { recursive: true }))
+cpSync('.next/standalone', cwd, { recursive: true, dereference: true })
+process.chdir(cwd)
+const { Cluster } = createRequire(join(cwd, 'server.js'))('hearsay')
+${START}console.log(code)
+`,
+    },
+    runs: [NEXT_BUILD, { line: ['node', 'copied.mjs'], says: /ERR_HEARSAY_KEY/ }],
+  },
   // The output is copied away from node_modules, as a Dockerfile does it.
   nitro: {
     packages: ['nitropack@2.14.0'],

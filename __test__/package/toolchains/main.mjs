@@ -1,6 +1,7 @@
-// `npm run test:package -- toolchains [NAME... --built]`: installs the packed library into a project for each
+// `npm run test:package -- toolchains [NAME... --built --as ALIAS]`: installs the packed library into a project for each
 // common tool, with the tool's default settings, and runs it. `--built` skips the build of the library. Tools
-// are fetched from npm once, into .cache/toolchains. One line per case; the last is `N passed, N failed`.
+// are fetched from npm once, into .cache/toolchains. With `--as`, the library is published in a scope, and
+// imported by that alias. One line per case; the last is `N passed, N failed`.
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { delimiter, dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -28,10 +29,10 @@ async function toolsOf(name, packages) {
 function putLibrary(app, project) {
   const [from, to] = [app, project].map((folder) => join(folder, 'node_modules'))
   for (const name of readdirSync(to)) {
-    if (/^@?hearsay/.test(name)) rmSync(join(to, name), { recursive: true })
+    if (/^@?hearsay/.test(name) || name === alias) rmSync(join(to, name), { recursive: true })
   }
   for (const name of readdirSync(from)) {
-    if (/^@?hearsay/.test(name)) cpSync(join(from, name), join(to, name), { recursive: true })
+    if (!name.startsWith('.')) cpSync(join(from, name), join(to, name), { recursive: true })
   }
 }
 
@@ -53,7 +54,7 @@ function forPlatform(line) {
 async function attempt(project, { files, runs }) {
   for (const [name, text] of Object.entries(files)) {
     mkdirSync(dirname(join(project, name)), { recursive: true })
-    writeFileSync(join(project, name), text)
+    writeFileSync(join(project, name), text.replaceAll(/(?<=')hearsay(?=['/])/g, alias))
   }
   const PATH = [join(project, 'node_modules', '.bin'), dirname(process.execPath), process.env.PATH].join(
     delimiter,
@@ -72,19 +73,21 @@ async function attempt(project, { files, runs }) {
 }
 
 const { values, positionals } = parseArgs({
-  options: { built: { type: 'boolean', default: false }, help: { type: 'boolean', short: 'h' } },
+  options: { built: { type: 'boolean', default: false }, as: { type: 'string' }, help: { type: 'boolean', short: 'h' } },
   allowPositionals: true,
 })
+const alias = values.as ?? 'hearsay'
 const unknown = positionals.find((name) => !(name in CASES))
 if (values.help || unknown !== undefined) {
   if (unknown !== undefined) console.error(`there is no case '${unknown}'`)
-  console.log(`npm run test:package -- toolchains [NAME... --built]\n\n  ${Object.keys(CASES).join('\n  ')}`)
+  console.log(`npm run test:package -- toolchains [NAME... --built --as ALIAS]\n\n  ${Object.keys(CASES).join('\n  ')}`)
   process.exit(unknown === undefined ? 0 : 2)
 }
 
 if (!values.built) await setup()
 const { say, end } = tally()
-const { app } = await install(temporary('toolchains'))
+const published = values.as === undefined ? 'hearsay' : '@hearsay-gossip/hearsay'
+const { app } = await install(temporary('toolchains'), { name: published, alias })
 for (const [name, { packages, ...rest }] of Object.entries(CASES)) {
   if (positionals.length > 0 && !positionals.includes(name)) continue
   try {

@@ -1,13 +1,14 @@
 // A whole release in a new clone: what a person does before it, the nine packages, a registry on loopback, a publication that breaks off and
-// goes on, installations with all package managers, and the next version.
+// goes on, installations with all package managers, the same under a scoped name, and the next version.
 import { spawn } from 'node:child_process'
 import { copyFileSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { installPackages, must, ROOT } from '../../build/tools.mjs'
+import { installPackages, must, ROOT, tools } from '../../build/tools.mjs'
 import { date, lendPackages, makeClone } from './clone.mjs'
 import { FETCHED, managers, programOf, tryManager } from './managers.mjs'
 import { startRegistry } from './registry.mjs'
 
+const SCOPED = '@hearsay-gossip/hearsay'
 const BINARIES = join(ROOT, '.cache', 'binaries', 'out')
 
 /**
@@ -46,17 +47,29 @@ export async function rehearseRelease(folder, say) {
       `broke off after ${before} packages, left ${left} alone and published the others`,
     )
     const application = (name) => join(folder, 'applications', name.replaceAll(/\W+/g, '-'))
-    const tryAll = async (only) => {
-      for (const [name, how] of Object.entries(managers(fetched, registry.url, `hearsay@${version()}`))) {
+    const tryAll = async (only, specifier = `hearsay@${version()}`) => {
+      for (const [name, how] of Object.entries(managers(fetched, registry.url, specifier))) {
         if (only !== undefined && name !== only) continue
         const { wrong, binaries } = await tryManager(application(name), how)
         say(
           wrong === undefined,
-          `${name} installs ${version()} (${binaries.join(', ') || 'binary in its cache'})${wrong ? `:\n${wrong}` : ''}`,
+          `${name} installs ${specifier} (${binaries.join(', ') || 'binary in its cache'})${wrong ? `:\n${wrong}` : ''}`,
         )
       }
     }
     await tryAll()
+
+    const rename = async (name) => {
+      await must([...tools.npm, 'pkg', 'set', `release.name=${name}`], { cwd: clone })
+      await release('published')
+    }
+    await rename(SCOPED)
+    await release('check', `v${version()}`)
+    rmSync(tarballs, { recursive: true })
+    await packIn(clone, tarballs, release, say)
+    await release('publish', '--into', tarballs)
+    await tryAll(undefined, `hearsay@npm:${SCOPED}@${version()}`)
+    await rename('hearsay')
 
     const [major, minor, patch] = version().split('.').map(Number)
     await release('version', [major, minor, patch + 1].join('.'))

@@ -1,15 +1,21 @@
 import { createRequire } from 'node:module'
+import { join } from 'node:path'
 import { cache } from '../../cache/index.js'
 import { tagsOfProcess } from '../../cache/next/static.js'
 import { type NextUseCacheHandler, nextUseCacheHandler } from '../../cache/next/use-cache.js'
 import { Cluster } from '../../cluster.js'
+import { findInstallation } from '../../installation.js'
 import { processMember, whenMemberStarted } from '../../lazy-cluster.js'
 
 export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next/static.js'
 export { isNextBuild } from '../../first-use.js'
+export { importNames } from '../../installation.js'
 
 /** Resolves the path of `hearsay/next`, for the Next.js configuration. */
-export const handlerPath = (): string => createRequire(import.meta.url).resolve('hearsay/next')
+export function handlerPath(): string {
+  const { root = process.cwd(), name = 'hearsay' } = findInstallation() ?? {}
+  return createRequire(join(root, 'package.json')).resolve(`${name}/next`)
+}
 
 /**
  * Starts a standalone member on the loopback interface, to hold cache entries when the process's regular
