@@ -182,7 +182,4 @@ test("the windows of rate limits mean the same as in better-auth's own storage",
     }
     t.deepEqual(await statusesIn('secondary-storage'), await statusesIn('memory'), `window ${window}`)
   }
-  const storage = hearsayStorage(tc.clusters[0] as Cluster)
-  for (const window of ['', '10s', Number.NaN, null])
-    await t.throwsAsync(storage.increment('key', window as number), { code: 'ERR_HEARSAY_ARGUMENT' })
 })

@@ -9,6 +9,7 @@ import Keyv6 from 'keyv6'
 import { cache, KeyvStore, nextUseCacheHandler } from '../../ts/cache/index.js'
 import { SharedTags } from '../../ts/cache/next/tags.js'
 import type { Cluster } from '../../ts/index.js'
+import { hearsayStorage } from '../../ts/integrations/better-auth.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { HearsayPersistence } from '../../ts/integrations/mqemitter.js'
 import { HearsayModule } from '../../ts/integrations/nestjs.js'
@@ -53,7 +54,6 @@ test('each integration accepts numeric strings, and rejects other values when it
       (own) => new RateLimiterHearsay({ storeClient: cluster, points: 1, duration: 1, ...(own as object) }),
       limiter,
     ],
-    [(options) => new HearsayStore(cluster).init(options), ['windowMs']],
     [(options) => new HearsayDocuments(() => cluster, hocuspocus, options), ['timeoutMs']],
     [(options) => new HearsayPersistence(cluster, options), ['keepMs']],
     [(options) => new HearsayClient(cluster, options), ['timeoutMs']],
@@ -108,12 +108,40 @@ test('limiters with a window from the environment, or without an end, count on a
   }
 })
 
-test('a limiter with an invalid window fails, instead of allowing every request', async (t) => {
-  const store = new HearsayStore(cluster)
-  t.throws(() => store.init({ windowMs: Number.NaN }), optionError('windowMs'))
-  await t.throwsAsync(store.increment('a'), optionError('windowMs'))
-  const storage = new HearsayThrottlerStorage(cluster)
-  await t.throwsAsync(storage.increment('a', Number.NaN, 1, 0, 'default'), optionError('ttl'))
+test('a limiter with an invalid window counts in the default window, with a warning', async (t) => {
+  const options = { ...PATIENT, prefix: 'invalid:' }
+  const store = new HearsayStore(cluster, options)
+  const storage = new HearsayThrottlerStorage(cluster, options)
+  const auth = hearsayStorage(cluster, { timeoutMs: 60_000 })
+  let timeWindow: number
+  const app = Fastify()
+  await app.register(fastifyRateLimit, {
+    max: 1,
+    keyGenerator: () => `${timeWindow}`,
+    timeWindow: () => timeWindow,
+    store: fastifyStore(cluster, { ...PATIENT, prefix: 'fastify:' }),
+  })
+  app.get('/', async () => 'page')
+  for (const invalid of [Number.NaN, undefined, '', '1 minute'] as never[]) {
+    const key = `${invalid}`
+    store.init({ windowMs: invalid })
+    timeWindow = invalid
+    for (const hits of [1, 2]) {
+      t.like(await store.increment(key), { totalHits: hits })
+      t.like(await storage.increment(key, invalid, 1, invalid, 'default'), { totalHits: hits })
+      t.is((await app.inject('/')).statusCode, hits === 1 ? 200 : 429)
+    }
+    t.deepEqual(await Promise.all([auth.increment(key, invalid), auth.increment(key, invalid)]), [1, 2])
+  }
+  const defaults = { windowMs: 60_000, ttl: 60_000, timeWindow: 60_000, window: 10 }
+  for (const [name, fallback] of Object.entries(defaults))
+    t.true(
+      warnings.includes(`${name} must be a number >= 0, got NaN; using the default of ${fallback}`),
+      name,
+    )
+})
+
+test('Fastify does not start with a window that it cannot parse', async (t) => {
   const options = { timeWindow: 'a while', store: fastifyStore(cluster) }
   await t.throwsAsync(
     async () => await Fastify().register(fastifyRateLimit, options),

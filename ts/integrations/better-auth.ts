@@ -16,6 +16,7 @@ import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
 import { hashKey, parseJsonObject, VALUE_PREFIX } from './better-auth/values.js'
+import { numberOrDefault } from './common/host-number.js'
 import type { SessionContent } from './common/sessions/stored.js'
 import { sessionsOf } from './common/sessions.js'
 import { countersOf } from './rate-limit/counters.js'
@@ -79,6 +80,8 @@ const REVOCATION_PREFIX = 'revoked-sessions-before-'
  * returns 1 for its key, so these counts must be exact.
  */
 const DPOP_PROOF_PREFIX = 'dpop-proof:'
+/** The default window of better-auth's rate limits. */
+const DEFAULT_WINDOW_SECONDS = 10
 const TTL_MAX_MS = 31_536_000_000_000
 
 const checkOptions = object({
@@ -156,6 +159,23 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
     }
   }
 
+  async function countProof(key: string, ttl: number): Promise<number> {
+    if (!(ttl > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
+    const ttlMs = secondsToMs(ttl)
+    return (await state.update(VALUE_PREFIX + hashKey(key), (count = 0) => count + 1, { ttlMs })) as number
+  }
+
+  /** better-auth passes a rule's `window` unchecked, so it can be whatever an environment variable yields. */
+  async function countHit(key: string, window: number): Promise<number> {
+    const seconds = window < 0 ? 0 : numberOrDefault(window ?? Number.NaN, 'window', DEFAULT_WINDOW_SECONDS)
+    // As in better-auth's own storage, an empty window limits nothing.
+    if (seconds === 0) return 1
+    const windowMs = secondsToMs(seconds)
+    // better-auth does not say which rule applies, so the window is the limiter's name.
+    const hit = { act: 'add', key, windowMs, max: 0, over: 'nothing', limiter: String(window) } as const
+    return (await counters.count(hit, timeoutMs)).hits
+  }
+
   return {
     async get(key) {
       await untilSynced(cluster)
@@ -226,23 +246,6 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
       return taken
     },
 
-    async increment(key, ttl) {
-      const isProof = key.startsWith(DPOP_PROOF_PREFIX)
-      // better-auth passes a rule's `window` unchecked, so `ttl` can be a string from an environment variable.
-      const seconds = typeof ttl === 'string' ? Number(String(ttl).trim() || Number.NaN) : ttl
-      // As in better-auth's own storage, an empty window limits nothing.
-      if (typeof seconds === 'number' && seconds <= 0 && !isProof) return 1
-      if (!(seconds > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
-      const windowMs = secondsToMs(seconds)
-      if (isProof) {
-        return (await state.update(VALUE_PREFIX + hashKey(key), (count = 0) => count + 1, {
-          ttlMs: windowMs,
-        })) as number
-      }
-      // better-auth does not say which rate limit rule applies, so use the window length as the limiter's
-      // name.
-      const hit = { act: 'add', key, windowMs, max: 0, over: 'nothing', limiter: String(ttl) } as const
-      return (await counters.count(hit, timeoutMs)).hits
-    },
+    increment: (key, ttl) => (key.startsWith(DPOP_PROOF_PREFIX) ? countProof(key, ttl) : countHit(key, ttl)),
   }
 }

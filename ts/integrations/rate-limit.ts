@@ -9,7 +9,14 @@ import { checkVersion } from '../common/supported.js'
 import { applicationEpochMs } from '../common/timers.js'
 import { type Counting, countingOn } from './rate-limit/counters.js'
 import type { Count, CounterOp, Hit, OverLimitPolicy } from './rate-limit/counts.js'
-import { checkOptions, limitOf, type RateLimitOptions, windowMsOf } from './rate-limit/options.js'
+import {
+  checkOptions,
+  DEFAULT_WINDOW_MS,
+  limitOf,
+  type RateLimitOptions,
+  windowMsOf,
+  windowMsOrDefault,
+} from './rate-limit/options.js'
 
 export type { RateLimitOptions } from './rate-limit/options.js'
 export { HearsayThrottlerStorage, type ThrottlerRecord } from './rate-limit/throttler.js'
@@ -40,7 +47,7 @@ export class HearsayStore {
   readonly localKeys: boolean = false
   readonly #counters: Counting
   readonly #timeoutMs: number | undefined
-  #windowMs: unknown = 60_000
+  #windowMs: number = DEFAULT_WINDOW_MS
   #limit: number | undefined
 
   /**
@@ -57,15 +64,13 @@ export class HearsayStore {
   }
 
   /**
-   * Receives the limiter's options. Called by express-rate-limit.
-   *
-   * @throws `ERR_HEARSAY_OPTION` if `windowMs` is not numeric. All later calls then reject with that error.
+   * Receives the limiter's options. Called by express-rate-limit. A `windowMs` that is not numeric becomes one
+   * minute, with a process warning.
    */
   init({ windowMs, limit }: { windowMs: number; limit?: unknown }): void {
     this.#limit = typeof limit === 'function' || limit === undefined ? undefined : limitOf(limit)
-    // Newer versions of express-rate-limit only log an error of `init`, so each hit checks the window too.
-    this.#windowMs = windowMs
-    windowMsOf(windowMs, 'windowMs')
+    // Newer versions of express-rate-limit would only log an error of `init`.
+    this.#windowMs = windowMsOrDefault(windowMs, 'windowMs')
   }
 
   /** Reads a key's hits; `undefined` if there are none. */
@@ -98,7 +103,7 @@ export class HearsayStore {
     const hit: Hit = {
       act,
       key: this.prefix + key,
-      windowMs: windowMsOf(this.#windowMs, 'windowMs'),
+      windowMs: this.#windowMs,
       max: 0,
       over: 'nothing',
       limiter: this.prefix,
@@ -199,7 +204,7 @@ export function fastifyStore(
 
     #count(act: CounterOp, key: string, callback: FastifyCallback, timeWindow: number, max: number): void {
       // Either can be the result of the application's function.
-      const [windowMs, limit] = [windowMsOf(timeWindow, 'timeWindow'), limitOf(max)]
+      const [windowMs, limit] = [windowMsOrDefault(timeWindow, 'timeWindow'), limitOf(max)]
       const hit = {
         act,
         key: this.#prefix + key,

@@ -23,6 +23,8 @@ export interface RateLimitOptions {
 
 /** A thousand years. The end of a longer window might not be a valid date. */
 const WINDOW_MAX_MS = 31_536_000_000_000
+/** The default window of express-rate-limit and of @fastify/rate-limit. NestJS has none. */
+export const DEFAULT_WINDOW_MS = 60_000
 
 /** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an invalid `timeoutMs`. */
 export function checkOptions(options: RateLimitOptions): {
@@ -41,6 +43,13 @@ export function checkOptions(options: RateLimitOptions): {
 /** Converts the length of a host's window to milliseconds. Throws `ERR_HEARSAY_OPTION` if it is not numeric. */
 export const windowMsOf = (value: unknown, name: string): number =>
   hostNumber(value, name, { max: WINDOW_MAX_MS })
+
+/**
+ * Like {@link windowMsOf}, where an error would not stop the server's start, and so would fail every request. An
+ * invalid window gets the default and a warning.
+ */
+export const windowMsOrDefault = (value: unknown, name: string): number =>
+  numberOrDefault(value ?? Number.NaN, name, DEFAULT_WINDOW_MS, WINDOW_MAX_MS)
 
 /** Converts a host's limit to the number that the host compares hits with. No count exceeds `NaN`. */
 export function limitOf(value: unknown): number {

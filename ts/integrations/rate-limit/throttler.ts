@@ -2,7 +2,7 @@ import type { ClusterSource } from '../../any-cluster.js'
 import { show, warnOnce } from '../../common/check.js'
 import { checkVersion } from '../../common/supported.js'
 import { type Counting, countingOn } from './counters.js'
-import { checkOptions, limitOf, type RateLimitOptions, windowMsOf } from './options.js'
+import { checkOptions, limitOf, type RateLimitOptions, windowMsOf, windowMsOrDefault } from './options.js'
 
 /** The result that `@nestjs/throttler` receives for each request. Durations are in seconds. */
 export interface ThrottlerRecord {
@@ -46,9 +46,8 @@ export class HearsayThrottlerStorage {
   }
 
   /**
-   * Counts a request. `ttl` and `blockDuration` are milliseconds.
-   *
-   * @throws `ERR_HEARSAY_OPTION` if `limit` is numeric and `ttl` is not.
+   * Counts a request. `ttl` and `blockDuration` are milliseconds. A `ttl` that is not numeric becomes one minute,
+   * with a process warning.
    */
   async increment(
     key: string,
@@ -64,7 +63,7 @@ export class HearsayThrottlerStorage {
       return { totalHits: 1, timeToExpire: 0, isBlocked: false, timeToBlockExpire: 0 }
     }
     const max = limitOf(limit)
-    const windowMs = windowMsOf(ttl, 'ttl')
+    const windowMs = windowMsOrDefault(ttl, 'ttl')
     const blockMs = blockDuration > 0 ? windowMsOf(blockDuration, 'blockDuration') : 0
     const { hits, leftMs } = await this.#counters.count(
       {
