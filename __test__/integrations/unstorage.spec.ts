@@ -98,6 +98,23 @@ test('a key within the limit is stored unchanged, and the quota and default TTL 
   await until(async () => !(await driver.hasItem(over)))
 })
 
+test('an item with a TTL of null or 0 does not get the default TTL', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const ttls: unknown[] = []
+  const recorder = {
+    set: async (_key: string, _value: unknown, { ttlMs }: { ttlMs: number }) => ttls.push(ttlMs),
+  }
+  const { state } = cluster.namespace('unstorage')
+  for (const ttl of [null, 0, undefined] as never[]) {
+    await hearsayDriver({ cluster, ttl: 3_600 }).setItem('key', 'text', { ttl })
+    t.is(Number.isFinite(state.ttlMs('key')), ttl === undefined)
+    await hearsayDriver({ cache: recorder as never, ttl: 3_600 }).setItem('key', 'text', { ttl })
+  }
+  const YEAR_MS = 365 * 86_400_000
+  t.deepEqual(ttls, [YEAR_MS, YEAR_MS, 3_600_000])
+})
+
 test('getItem() waits for the join when the seeds resolve slowly', async (t) => {
   await using old = await Cluster.start()
   await hearsayDriver({ cluster: old }).setItem('settings', 'real')

@@ -72,8 +72,8 @@ export interface DriverOptions {
 
 /** Options of a write. */
 export interface ItemOptions {
-  /** The item's TTL in seconds. In a cache it is capped at a year. */
-  ttl?: number | undefined
+  /** The item's TTL in seconds; 0 or `null` means none. In a cache it is capped at a year. */
+  ttl?: number | null | undefined
 }
 
 /** The driver interface of unstorage. */
@@ -136,6 +136,10 @@ interface ItemStore {
 const ttlMsOf = (ttl: unknown, maxMs: number): number | undefined =>
   Math.min(Math.ceil(hostNumber(ttl || 0, 'ttl') * 1_000), maxMs) || undefined
 
+/** Returns an item's TTL in seconds. Unlike a missing one, `null` overrides the driver's default. */
+const ttlOf = (item: ItemOptions | undefined, driver: DriverOptions): unknown =>
+  item?.ttl === undefined ? driver.ttl : item.ttl
+
 function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const { cluster: provided, name = 'unstorage', quota } = options
   const keyBytesMax = STATE_KEY_BYTES_MAX - Buffer.byteLength(`${SPACES}${name}\0`)
@@ -167,7 +171,7 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
     },
     async setItem(key, value, item) {
       const [{ state }, stored] = [await open(), storedKeyOf(key)]
-      const ttlMs = ttlMsOf(item?.ttl ?? options.ttl, TTL_MAX_MS)
+      const ttlMs = ttlMsOf(ttlOf(item, options), TTL_MAX_MS)
       const { version } = state.set(stored, toStored(stored, key, value), { ttlMs })
       await spreadToAll(await cluster(), state, stored, version)
     },
@@ -275,7 +279,7 @@ function cacheDriver(
     async setItem(key, value, item) {
       const stored = storedKeyOf(key)
       return (await cache()).set(stored, toStored(stored, key, value), {
-        ttlMs: ttlMsOf(item?.ttl ?? options.ttl, DEFAULT_TTL_MS) ?? DEFAULT_TTL_MS,
+        ttlMs: ttlMsOf(ttlOf(item, options), DEFAULT_TTL_MS) ?? DEFAULT_TTL_MS,
       })
     },
     removeItem: async (key) => (await cache()).delete(storedKeyOf(key)),
