@@ -396,3 +396,31 @@ test('a broker that outlives its member emits no error when it looks for wills',
   await sleep(200)
   t.deepEqual(errors, [])
 })
+
+test.serial(
+  'a broker whose listener a minifier has renamed warns once that it cannot order takeovers',
+  async (t) => {
+    const warnings: string[] = []
+    const onWarning = ({ message }: Error): number => warnings.push(message)
+    process.on('warning', onWarning)
+    t.teardown(() => process.off('warning', onWarning))
+    await using tc = await createTestCluster(1)
+    const connectTwice = async (mq: HearsayEmitter): Promise<number> => {
+      const aedes = await Aedes.createBroker({ mq })
+      const server = createServer(aedes.handle).listen(0, '127.0.0.1')
+      await once(server, 'listening')
+      const url = `mqtt://127.0.0.1:${(server.address() as AddressInfo).port}`
+      for (const clientId of ['a', 'b']) await (await connectAsync(url, { clientId })).endAsync()
+      await new Promise<void>((resolve) => aedes.close(resolve))
+      server.close()
+      return warnings.filter((text) => text.includes('keepNames')).length
+    }
+    class Minified extends HearsayEmitter {
+      override on(...[topic, listener, done]: Parameters<HearsayEmitter['on']>): this {
+        return super.on(topic, (message, next) => listener(message, next), done)
+      }
+    }
+    t.is(await connectTwice(new HearsayEmitter(tc.clusters[0] as Cluster)), 0)
+    t.is(await connectTwice(new Minified(tc.clusters[0] as Cluster)), 1)
+  },
+)

@@ -1,4 +1,5 @@
 import { BoundedMap } from '../../common/bounded.js'
+import { warnOnce } from '../../common/check.js'
 import { isCount } from '../../common/shapes.js'
 import { epochMs } from '../../common/timers.js'
 
@@ -8,11 +9,16 @@ const CONNECTS_FILTER = '$SYS/+/new/clients'
 const LISTENER_NAME = 'closeSameClients'
 const ANNOUNCEMENT_TOPIC = /^\$SYS\/[^/]+\/(new|disconnect)\/clients$/
 const CONNECTIONS_MAX = 1_000_000
+const UNORDERED_WARNING =
+  `HearsayEmitter cannot find the listener ${LISTENER_NAME} of aedes, so an MQTT client that changes brokers ` +
+  'quickly can lose both connections. If you minify aedes, keep function names (keepNames in esbuild).'
 
 /** A message of the emitter. In aedes's announcement of a connection, the payload is the client ID. */
 interface Announcement {
   topic: string
   payload?: unknown
+  /** Set in all packets of aedes. */
+  brokerId?: unknown
   /** In milliseconds since the Unix epoch, but later than the client's announcements that its sender had received. */
   connectedAt?: unknown
 }
@@ -58,8 +64,12 @@ export class Takeovers {
 
   /** Tracks a message that this process emits, and returns the copy for the other brokers. */
   stamp(message: Announcement): Announcement {
-    const kind = this.#listeners.length > 0 && ANNOUNCEMENT_TOPIC.exec(message.topic)?.[1]
-    if (!kind) return message
+    const kind = ANNOUNCEMENT_TOPIC.exec(message.topic)?.[1]
+    if (kind === undefined) return message
+    if (this.#listeners.length === 0) {
+      if (message.brokerId !== undefined) warnOnce(LISTENER_NAME, () => UNORDERED_WARNING)
+      return message
+    }
     const [client, topic] = [`${message.payload}`, message.topic.replace('/disconnect/', '/new/')]
     if (kind === 'disconnect') {
       if (this.#connections.get(client)?.topic === topic) this.#connections.delete(client)
@@ -77,7 +87,7 @@ export class Takeovers {
   }
 
   #keepsConnection({ payload, connectedAt }: Announcement): boolean {
-    // This process's announcements have no time, and neither have those of 37a6c6ef.
+    // This process's announcements have no time, and neither have those of a minified aedes.
     if (!isCount(connectedAt)) return false
     const [client, now] = [`${payload}`, epochMs()]
     this.#futureTimes.deleteWhile((time) => time < now)
