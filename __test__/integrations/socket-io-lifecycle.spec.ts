@@ -428,6 +428,42 @@ for (const cleanupEmptyChildNamespaces of [false, true]) {
   })
 }
 
+test('a closing server hands on only the dynamic namespaces that have sessions', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [near, far] = [await server(t, createAdapter(a, PATIENT)), await server(t, createAdapter(b, PATIENT))]
+  const parent = near.io.of(/^\/doc-/)
+  far.io.of(/^\/doc-/)
+  await until(async () => (await countOf(near.io)) === 2)
+  await client(t, `${near.url}/doc-open`)
+  near.io.of('/doc-empty')
+  parent.emit('notice')
+  await near.io.close()
+  await near.io.of('/doc-empty').adapter.close()
+  await until(() => far.io._nsps.has('/doc-open'))
+  t.deepEqual([...far.io._nsps.keys()], ['/', '/doc-open'])
+})
+
+test('cleanupEmptyChildNamespaces removes an adopted namespace that no client comes to', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const { io } = await server(t, createAdapter(b, PATIENT), {
+    cleanupEmptyChildNamespaces: true,
+    connectionStateRecovery: { maxDisconnectionDuration: 50 },
+  })
+  io.of(/^\/doc-/)
+  io.of('/doc-of-the-application')
+  const offered = ['/doc-of-the-application', '/doc-adopted']
+  const opened: string[] = []
+  io.on('new_namespace', ({ name }) => opened.push(name))
+  await a
+    .namespace('socket.io', { codec: values })
+    .request(b.self.name, 'adopt', offered, { timeoutMs: 60_000 })
+  await until(() => !io._nsps.has('/doc-adopted'))
+  t.deepEqual(opened, ['/doc-adopted'])
+  t.deepEqual([...io._nsps.keys()], ['/', '/doc-of-the-application'])
+})
+
 test('a server opens no namespace for another that a function parent may guard, or that was only cleaned up', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]

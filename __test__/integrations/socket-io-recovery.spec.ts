@@ -692,6 +692,27 @@ test('a client that leaves all its rooms stays connected, and recovers', async (
   t.deepEqual(await user.received(), [0, 1])
 })
 
+test('a client misses what is sent to a room after a middleware has removed it', async (t) => {
+  const { start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start({ skipMiddlewares: false })]
+  const user = await ChatUser.connect(t, a)
+  user.remote.join('staff')
+  b.io.use(async (socket, next) => {
+    leaveAll(socket)
+    socket.join(['room', 'muted'])
+    for (const server of [a, b]) {
+      server.io.except('muted').emit('mail', 'not for the muted')
+      for (const room of ['staff', 'room', socket.id]) await mail(server, room, room)
+    }
+    next()
+  })
+  t.true(await user.move(b))
+  const expected = ['room', user.socket.id, 'room', user.socket.id]
+  t.deepEqual(await user.received(), expected)
+  t.true(await user.move(a))
+  t.deepEqual(await user.received(), expected)
+})
+
 test('a middleware can reset the rooms of a recovered client, or reject it once', async (t) => {
   const { start } = await fleet(t, 1)
   const a = await start({ skipMiddlewares: false })

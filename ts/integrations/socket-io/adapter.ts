@@ -47,6 +47,10 @@ const DRAIN_CHECK_INTERVAL_MS = 5
  * await other work before they call `fetchSockets`.
  */
 const CLOSE_LINGER_MS = 30_000
+/** How often an adopted namespace without clients checks whether it still has sessions. */
+const UNUSED_CHECK_INTERVAL_MS = 1_000
+/** Removing this from a namespace only makes Socket.IO check whether the namespace is empty. */
+const NO_SOCKET = { id: '', pid: '' }
 
 const NOT_SENT_WARNING = 'other servers did not get a message'
 const NOT_STARTED_WARNING = 'the cluster failed to start, so other servers get no messages'
@@ -239,10 +243,10 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.recovery?.close()
   }
 
-  /** Finds another server for the history of a dynamic namespace, if the whole server is closing. */
+  /** Finds another server for the sessions of a dynamic namespace, if the whole server is closing. */
   async #offerNamespace(): Promise<void> {
     const { name, server } = this.nsp
-    if (!this.recovery?.hasHistory || !matchesRegExpParent(server, name)) return
+    if (!this.recovery?.hasSessions || !matchesRegExpParent(server, name)) return
     // With `cleanupEmptyChildNamespaces`, `io.close()` may close this adapter just before the main one.
     await Promise.resolve()
     const main = server.sockets.adapter
@@ -258,11 +262,26 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   async adopt(name: string): Promise<boolean> {
     if (!isServing(this.nsp.server) || !matchesRegExpParent(this.nsp.server, name)) return false
+    const wasOpen = this.nsp.server._nsps.has(name)
     const { adapter } = this.nsp.server.of(name)
-    if (!(adapter instanceof HearsayAdapter)) return false
+    if (!(adapter instanceof HearsayAdapter) || adapter.recovery === undefined) return false
+    if (!wasOpen) adapter.#removeIfUnusedAfter(adapter.recovery.log.keepMs)
     await adapter.#outbox.join()
-    await adapter.recovery?.historyCopied
+    await adapter.recovery.historyCopied
     return !adapter.isClosing
+  }
+
+  /**
+   * Applies `cleanupEmptyChildNamespaces` to an adopted namespace once its sessions are gone. Socket.IO does that
+   * only when a client leaves, and none may come.
+   */
+  #removeIfUnusedAfter(delayMs: number): void {
+    if (!this.nsp.server.opts.cleanupEmptyChildNamespaces) return
+    after(delayMs, () => {
+      if (this.isClosing || this.#hasHadClients) return
+      if (this.recovery?.hasSessions) this.#removeIfUnusedAfter(UNUSED_CHECK_INTERVAL_MS)
+      else this.nsp._remove(NO_SOCKET)
+    }).unref()
   }
 
   /** Waits up to `requestsTimeout` for the answers to pending requests, and to the requests that follow them. */

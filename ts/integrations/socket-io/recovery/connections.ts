@@ -11,6 +11,7 @@ export interface ServerSocket {
   id: string
   pid: string
   recovered: boolean
+  rooms: Set<string>
   handshake: { auth: { offset?: unknown } }
   conn: { close(discard: boolean): void }
   packet(packet: { type: number; data: unknown[] }): void
