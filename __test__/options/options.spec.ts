@@ -140,6 +140,14 @@ test(
   O,
   "unknown option port; did you mean bind? It holds host and port, as in '0.0.0.0:7946'",
 )
+for (const name of ['id', 'nodeId'])
+  test(
+    `rejects the option ${name} and suggests name`,
+    refused,
+    { [name]: 'a' },
+    O,
+    `unknown option ${name}; did you mean name?`,
+  )
 test('undefined tags are omitted', (t) => {
   const { tags } = checkClusterOptions({ tags: { zone: undefined, role: 'db' } })
   t.deepEqual(tags, { role: 'db' })

@@ -522,6 +522,12 @@ test('watchers with the option shared get one frozen value, and other watchers a
   own.list[0].n++
   t.deepEqual([first, own], [{ list: [{ n: 1 }] }, { list: [{ n: 2 }] }])
   t.throws(() => cluster.state.watch('k', { shared: 1 as never }), { code: 'ERR_HEARSAY_ARGUMENT' })
+  const hint = {
+    code: 'ERR_HEARSAY_ARGUMENT',
+    message: /for await \(const change of state\.watch\(prefix\)\)/,
+  }
+  t.throws(() => cluster.state.watch('k', (() => {}) as never), hint)
+  t.throws(() => cluster.state.watch((() => {}) as never), hint)
 })
 
 test('a custom codec decodes once for the shared watchers, and once for each other watcher', async (t) => {

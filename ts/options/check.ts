@@ -34,6 +34,8 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
   members: 'seeds?',
   peers: 'seeds?',
   nodes: 'seeds?',
+  id: 'name?',
+  nodeId: 'name?',
   label: 'cluster?',
   secret: 'keys?',
   path: 'storage.path?',

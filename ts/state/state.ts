@@ -375,6 +375,10 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   #watch(prefix: string, options: WatchOptions = {}): Watcher {
+    if (typeof prefix === 'function' || typeof options === 'function') {
+      const call = 'for await (const change of state.watch(prefix)) callback(change)'
+      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `watch takes no callback; write: ${call}`)
+    }
     const full = this.#fullPrefix(prefix)
     const { signal, timeoutMs, shared = false } = argument(watchOptions, options, '')
     const native = this.#host.native()
