@@ -28,30 +28,26 @@ test('request() reports a timeout together with the responses received so far', 
 })
 
 /** Opens a broadcast that waits for acknowledgements from the servers `a` and `b`. */
-function broadcast(single: boolean): {
-  open: PendingRequests
-  received: unknown[]
-  acknowledgeLocally: (answer: unknown) => void
-} {
+function broadcast(single: boolean): { open: PendingRequests; received: unknown[] } {
   const open = new PendingRequests()
   const received: unknown[] = []
   const record = (given: unknown): number => received.push(given)
   const handlers = { onResponse: record, onSettled: record, single }
-  return { open, received, acknowledgeLocally: open.open('1', ['a', 'b'], 600_000, handlers) }
+  open.open('1', ['a', 'b'], 600_000, handlers)
+  return { open, received }
 }
 
 test('a broadcast stops waiting for the clients of a server that dies', (t) => {
-  const { open, received, acknowledgeLocally } = broadcast(false)
-  acknowledgeLocally('own')
+  const { open, received } = broadcast(false)
   open.expect('1', 'a', 2)
   open.addResponses('1', 'a', ['first'])
-  t.deepEqual(received, ['own', 'first'])
+  t.deepEqual(received, ['first'])
   open.removeServer('a')
   open.addResponses('1', 'a', ['late'])
-  t.deepEqual(received, ['own', 'first', 1])
+  t.deepEqual(received, ['first', 1])
   open.addResponses('1', 'b', ['b'])
   open.expect('1', 'b', 1)
-  t.deepEqual(received, ['own', 'first', 1, 'b', 1])
+  t.deepEqual(received, ['first', 1, 'b', 1])
   t.is(open.size, 0)
 })
 

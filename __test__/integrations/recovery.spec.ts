@@ -165,7 +165,7 @@ test('a replay fails on a server that started after a missed packet, even if the
     return late.restore(take(a, 'p', offset) as DisconnectedSession)?.missedPackets
   }
   t.is(restored(first), undefined)
-  for (const packet of a.log.select([['x', 2]])) late.log.addCopy(a.log.toCopy(packet))
+  for (const packet of a.log.packetsAfter([['x', 2]])) late.log.addCopy(a.log.toCopy(packet))
   t.is(restored(first), undefined)
   t.deepEqual(restored(second), [])
 })

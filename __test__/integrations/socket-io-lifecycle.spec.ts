@@ -3,14 +3,13 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test, { type ExecutionContext } from 'ava'
 import { Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
-import { MessageType } from 'socket.io-adapter'
 import { io as connect, type Socket } from 'socket.io-client'
 import { deferred } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
 import type { HearsayAdapter } from '../../ts/integrations/socket-io/adapter.js'
 import type { HubAdapter } from '../../ts/integrations/socket-io/registry.js'
-import type { AddressedResponse, Announcement } from '../../ts/integrations/socket-io/wire.js'
+import type { Announcement } from '../../ts/integrations/socket-io/wire.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { Inbound } from '../../ts/messages/inbound.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -345,24 +344,6 @@ test('an emit-only process reaches clients and makes requests, but no request wa
   t.is((await progress)[0], 7)
   t.deepEqual((await worker.serverSideEmitWithAck('name')).sort(), ['far', 'near'])
   t.is((await worker.fetchSockets()).length, 1)
-
-  // A server of release 37a6c6ef counts the worker, and needs an answer that adds no response.
-  const space = a.namespace('socket.io', { codec: values })
-  const declined = new Promise((resolve) =>
-    space.subscribe('answers', (answer) => {
-      const { to, response } = answer as AddressedResponse
-      if (to === 'old' && response.type === MessageType.BROADCAST_CLIENT_COUNT) resolve(response.data)
-    }),
-  )
-  space.broadcast('/', {
-    uid: 'old',
-    nsp: '/',
-    type: MessageType.SERVER_SIDE_EMIT,
-    data: { requestId: 'r', packet: ['name'] },
-  })
-  t.deepEqual(await declined, { requestId: 'r', clientCount: 0 })
-  space.broadcast('/', { uid: 'old', nsp: '/', type: MessageType.ADAPTER_CLOSE })
-  await until(async () => (await countOf(near.io)) === 2)
 
   tc.partition([0, 1], [2])
   t.deepEqual(await near.io.serverSideEmitWithAck('name'), ['far'])

@@ -370,7 +370,7 @@ for (const handover of ['timely', 'late']) {
     const slow = next().namespace('socket.io', { codec: values })
     const answer = deferred<string[]>()
     slow.respond('restored', () => answer.promise)
-    await slow.request('m1', 'servers', [['/', 'ab', 'all', true, [0, 0, 0, false]]])
+    await slow.request('m1', 'servers', [['/', 'ab', 'all', true, [0, 0, 0, false]]], { timeoutMs: 60_000 })
     // The closing server has declared the others dead, so its handover may reach them at any time.
     if (handover === 'late') (a.io.sockets.adapter as unknown as HubAdapter).removeServers(() => true)
     await a.close()

@@ -20,6 +20,7 @@ import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
 import { announceLimiter, COUNT_TOPIC } from './announce.js'
 import { type Count, type CountRequest, Counts, type Hit, mergeKnown } from './counts.js'
+import { InheritedCount } from './inherited-count.js'
 import { Owners } from './owners.js'
 import {
   checkTransferred,
@@ -38,7 +39,7 @@ const TRANSFER_TOPIC = 'take'
 const OWNER_TIMEOUT_MS = 250
 /** How long a server that has taken over a key waits for the key's previous owner to report its hit count. */
 const FORMER_OWNER_TIMEOUT_MS = 100
-const FETCHED = Promise.resolve(undefined)
+const FETCHED = 'fetched'
 const NO_LIMITER = Symbol('no limiter')
 type FormerCount = Count | typeof NO_LIMITER | undefined
 /** Maximum length of a rate limit key. A longer key is replaced by `HASHED_PREFIX` plus its hash. */
@@ -81,7 +82,7 @@ export class Counters {
   /**
    * By key: the request for the hit count of the key's previous owner, or `FETCHED` once it has completed.
    */
-  readonly #formerCounts = new BoundedMap<string, Promise<Count | undefined>>(0)
+  readonly #formerCounts = new BoundedMap<string, Promise<InheritedCount> | typeof FETCHED>(0)
   /** By unresponsive owner: up to `keysMax` keys whose hits were counted locally instead. */
   readonly #unreported = new Map<string, Set<string>>()
   #transferring: Promise<void> | undefined
@@ -313,18 +314,16 @@ export class Counters {
     const fetched =
       this.#formerCounts.get(key) ?? (isFirstWindow ? this.#fetchFromFormerOwner(request) : FETCHED)
     if (fetched === FETCHED) return this.#applyLocally(request)
-    return fetched.then((former) => {
-      const merged = former?.leftMs ? { ...request, known: mergeKnown(request, former) } : request
-      // Further requests that wait for this count must not undo a refund or a reset by this one.
-      if (former !== undefined) former.isCopy = true
-      if (former !== undefined && request.act === 'reset') former.leftMs = 0
+    return fetched.then((inherited) => {
+      const merged = inherited.mergeInto(request)
+      inherited.recordUse(request.act)
       return this.#hasMoved(request) ? this.#forward(merged, timeoutMs) : this.#applyLocally(merged)
     })
   }
 
-  #fetchFromFormerOwner({ key, max, over }: CountRequest): Promise<Count | undefined> {
+  #fetchFromFormerOwner({ key, max, over }: CountRequest): Promise<InheritedCount> {
     const request = handoverQuery(key, max, over)
-    const fetchCount = async (): Promise<Count | undefined> => {
+    const fetchCount = async (): Promise<InheritedCount> => {
       const answers = new Map<string, Promise<FormerCount>>()
       const ask = (owner: string): Promise<FormerCount> =>
         getOrMake(answers, owner, () => this.#fetchFrom(owner, request))
@@ -340,7 +339,7 @@ export class Counters {
         if (count === undefined || count === NO_LIMITER || count.leftMs === 0) continue
         known = known === undefined ? count : mergeKnown({ ...request, known }, count)
       }
-      return known
+      return new InheritedCount(known)
     }
     const fetched = fetchCount().finally(() => this.#formerCounts.set(key, FETCHED))
     this.#formerCounts.set(key, fetched)

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import {
   Adapter,
   type BroadcastOptions,
@@ -405,25 +406,34 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     count: (clients: number) => void,
     ack: (answer: unknown) => void,
   ): void {
-    const flags: { local?: boolean; timeout?: number; expectSingleResponse?: boolean } = opts.flags ?? {}
-    const handlers = { onResponse: ack, onSettled: count, single: flags.expectSingleResponse === true }
-    let onLocalAck = ack
-    // Socket.IO waits for a client count from every server that `serverCount` includes.
-    const skipOthers = (): void =>
-      void this.serverCount().then((servers) => {
-        for (let skipped = 1; skipped < servers; skipped++) count(0)
-      })
-    const request = (data: { packet: unknown; opts: WireOptions }): void => {
-      const send = (requestId: string): unknown =>
-        this.#send({ type: MessageType.BROADCAST, data: { ...data, requestId } })
-      onLocalAck = this.#requests.collectAcks(flags.timeout ?? 0, send, handlers)
+    if (opts.flags?.local) {
+      void this.#skipOtherServers(count)
+      local.broadcastWithAck.call(this, packet, opts, count, ack)
+      return
     }
-    if (flags.local) skipOthers()
-    else
-      this.#outbox.submit('request', { packet, opts: toWireOptions(opts) }, request, (error) =>
-        this.#warn(error),
+    const flags: { timeout?: number; expectSingleResponse?: boolean } = opts.flags ?? {}
+    const isSingle = flags.expectSingleResponse === true
+    const requestId = randomUUID()
+    const request = (data: { packet: unknown; opts: WireOptions }): void =>
+      this.#requests.collectAcks(
+        requestId,
+        flags.timeout ?? 0,
+        () => this.#send({ type: MessageType.BROADCAST, data: { ...data, requestId } }),
+        { onResponse: ack, onSettled: count, single: isSingle },
       )
-    local.broadcastWithAck.call(this, packet, opts, count, (answer) => onLocalAck(answer))
+    this.#outbox.submit('request', { packet, opts: toWireOptions(opts) }, request, (error) =>
+      this.#warn(error),
+    )
+    local.broadcastWithAck.call(this, packet, opts, count, (answer) => {
+      ack(answer)
+      if (isSingle) this.#requests.pending.finish(requestId)
+    })
+  }
+
+  /** Socket.IO waits for a client count from every server that `serverCount` includes, also for a local broadcast. */
+  async #skipOtherServers(count: (clients: number) => void): Promise<void> {
+    const servers = await this.serverCount()
+    for (let skipped = 1; skipped < servers; skipped++) count(0)
   }
 
   /** Describes this adapter to other members: its namespace, its server ID, and which packets it needs. */
@@ -557,13 +567,9 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#recordStatus(uid, server, message.status)
       return
     }
-    if (this.isClosed) return
+    if (this.isClosed || this.#isEmitOnly) return
     // The namespace may have reopened during the handover, and its listeners must run only once.
     if (type === MessageType.SERVER_SIDE_EMIT && this.isClosing && this.#isRemoved) return
-    if (this.#isEmitOnly) {
-      this.#decline(message)
-      return
-    }
     if (copy !== undefined) {
       if (server.copies.has(copy)) return
       server.copies.set(copy, true)
@@ -576,14 +582,6 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       if (message.type !== MessageType.BROADCAST) throw error
       this.#warn(error, NOT_ENCODED_WARNING)
     }
-  }
-
-  /** Answers a request with no responses, because servers of release 37a6c6ef wait for an emit-only process. */
-  #decline(message: AdapterMessage): void {
-    const requestId = 'data' in message && 'requestId' in message.data ? message.data.requestId : undefined
-    if (requestId === undefined) return
-    const data = { requestId, clientCount: 0 }
-    this.publishResponse(message.uid, { type: MessageType.BROADCAST_CLIENT_COUNT, data })
   }
 
   /** Passes another server's message to Socket.IO, and retains its packet for recovery. */

@@ -44,31 +44,23 @@ export class PendingRequests {
     return new Set([...this.#pending.values()].flatMap(({ unfinished }) => [...unfinished.keys()]))
   }
 
-  /**
-   * Starts waiting for responses from `servers`. Returns the callback for the acknowledgements of local
-   * clients.
-   */
-  open(
-    id: string,
-    servers: Iterable<string>,
-    timeoutMs: number,
-    handlers: ResponseHandlers,
-  ): ResponseHandlers['onResponse'] {
+  /** Starts waiting for responses from `servers`. */
+  open(id: string, servers: Iterable<string>, timeoutMs: number, handlers: ResponseHandlers): void {
     const unfinished: PendingRequest['unfinished'] = new Map()
     for (const server of servers) unfinished.set(server, { expected: undefined, received: 0 })
-    const onResponse = (value: unknown): void => {
-      handlers.onResponse(value)
-      // The only client has responded, so stop waiting for the other servers.
-      if (handlers.single) for (const server of [...unfinished.keys()]) this.#markServerFinished(id, server)
-    }
     const timeOut = (): void => {
       if (this.#pending.delete(id)) handlers.onTimeout?.([...unfinished.keys()])
     }
     const timer = after(timeoutMs, () => afterPendingReads(timeOut))
     // For a broadcast this timer only cleans up. Socket.IO's own timer reports the timeout to the caller.
     if (handlers.onTimeout === undefined) timer.unref()
-    this.#pending.set(id, { ...handlers, onResponse, unfinished, timer })
-    return onResponse
+    this.#pending.set(id, { ...handlers, unfinished, timer })
+  }
+
+  /** Stops waiting for all servers, as when the only client of a request has responded. */
+  finish(id: string): void {
+    const servers = [...(this.#pending.get(id)?.unfinished.keys() ?? [])]
+    for (const server of servers) this.#markServerFinished(id, server)
   }
 
   /**
@@ -105,6 +97,7 @@ export class PendingRequests {
     for (const response of responses) {
       from.received++
       open.onResponse(response)
+      if (open.single) this.finish(id)
     }
     if (isLast || from.received === from.expected) this.#markServerFinished(id, server)
   }

@@ -1,5 +1,4 @@
-import { HearsayError } from '../../common/errors.js'
-import { queueMicrotask } from '../../common/timers.js'
+import { HearsayError, throwLater } from '../../common/errors.js'
 import type { FirstUse } from '../../first-use.js'
 import { values } from '../common/values.js'
 import type { Discovery } from './announcer.js'
@@ -119,10 +118,7 @@ export class Outbox {
       try {
         settle(message)
       } catch (error) {
-        // Report the application's error as Node.js does for any callback, but send the other messages first.
-        queueMicrotask(() => {
-          throw error
-        })
+        throwLater(error)
       }
     }
     this.#waiting.length = 0

@@ -69,15 +69,13 @@ export class ServerRequests {
     send(requestId)
   }
 
-  /** Collects the acknowledgements of a broadcast. Returns the callback for those of the local clients. */
-  collectAcks(timeoutMs: number, send: Send, handlers: ResponseHandlers): ResponseHandlers['onResponse'] {
+  /** Collects the acknowledgements of a broadcast from the clients of other servers. */
+  collectAcks(requestId: string, timeoutMs: number, send: () => void, handlers: ResponseHandlers): void {
     const servers = this.liveServers()
-    if (servers.length === 0) return handlers.onResponse
-    const requestId = randomUUID()
-    const onResponse = this.pending.open(requestId, servers, timeoutMs, handlers)
+    if (servers.length === 0) return
+    this.pending.open(requestId, servers, timeoutMs, handlers)
     this.#startChecks()
-    send(requestId)
-    return onResponse
+    send()
   }
 
   handleResponse({ response, more = false }: AddressedResponse): void {

@@ -11,6 +11,10 @@ const FAKE_DATE_MIN_MS = 100
 const MAX_AGE_DRIFT_MS = 1_000
 /** koa-session asks its stores to keep a session this much longer, so that it can emit `session:expired`. */
 const KOA_GRACE_MS = 10_000
+/** A renewal is stored only if it moves the expiry by at least the TTL divided by this. */
+export const RENEWALS_PER_TTL = 10
+/** A write ranks at least this far above the content that it replaces, which leaves room for `cookieChangeRank`. */
+export const WRITE_RANK_STEP = 2
 
 /** The fields of a session cookie's JSON form that the storage reads. */
 export interface SessionCookie {
@@ -69,10 +73,10 @@ export function outranks(a: Rank, b: Rank | undefined): boolean {
 /** Whether version `a` ranks above version `b` by more than a renewal. */
 export const hasNewerContent = ({ epoch, at }: Rank, b: Rank): boolean => outranks({ epoch, at }, b)
 
-/** The rank of new content. It leaves room for `cookieChangeRank` below it. */
+/** The rank of new content. */
 export const writeRank = (found: Rank | undefined, now: Now): Rank => ({
   epoch: found?.epoch,
-  at: Math.max(now.real, (found?.at ?? 0) + 2),
+  at: Math.max(now.real, (found?.at ?? 0) + WRITE_RANK_STEP),
 })
 
 /** The rank of a new generation. Its random digits decide between two that start in the same millisecond. */
@@ -139,14 +143,12 @@ export function lifetimeOf(stored: StoredSession, ttlMs: number, now: Now): numb
   return Number.isNaN(end) ? ttlMs - ageOf(stored, now) : end - now.application
 }
 
-/**
- * Whether extending a session to `lifetimeMs` is worth a write. Each write replicates to every server, so the
- * expiry must move by a tenth of the TTL.
- */
+/** Whether extending a session to `lifetimeMs` is worth a write. Each write replicates to every server. */
 export function isRenewalDue(found: Rank, extendedMs: number, lifetimeMs: number, now: Now): boolean {
   // Under a fake date, the cookie does not show that time has passed.
   const isDateFake = Math.abs(now.real - now.application) > FAKE_DATE_MIN_MS
-  return extendedMs >= lifetimeMs / 10 || (isDateFake && ageOf(found, now) >= lifetimeMs / 10)
+  const dueMs = lifetimeMs / RENEWALS_PER_TTL
+  return extendedMs >= dueMs || (isDateFake && ageOf(found, now) >= dueMs)
 }
 
 /** Whether two results of `JSON.parse` have the same text, apart from their property `ignored`. */
@@ -167,12 +169,15 @@ function isSameMaxAge(a: unknown, b: unknown): boolean {
 /** Whether two cookies in JSON form differ at most in an expiry that moves with each request. */
 export function isSameCookie(a: SessionCookie | undefined, b: SessionCookie | undefined): boolean {
   if (!isObject(a) || !isObject(b)) return a === b
-  const isSame = (name: string): boolean => {
-    // Without a `maxAge`, @fastify/session sends the stored expiry to the browser.
-    if (name === 'originalExpires' || (name === 'expires' && a.originalMaxAge !== null)) return true
-    return (name === 'originalMaxAge' ? isSameMaxAge : isSameJson)(Reflect.get(a, name), Reflect.get(b, name))
+  // Without a `maxAge`, @fastify/session sends the stored expiry to the browser.
+  const hasMovingExpiry = a.originalMaxAge !== null
+  const isSameField = (name: string): boolean => {
+    if (name === 'originalExpires') return true
+    if (name === 'expires' && hasMovingExpiry) return true
+    if (name === 'originalMaxAge') return isSameMaxAge(a.originalMaxAge, b.originalMaxAge)
+    return isSameJson(Reflect.get(a, name), Reflect.get(b, name))
   }
-  return Object.keys(a).every(isSame) && Object.keys(b).every((name) => name in a || isSame(name))
+  return Object.keys({ ...a, ...b }).every(isSameField)
 }
 
 /** Whether two versions of a session differ at most in their cookie's expiry. */
