@@ -97,8 +97,30 @@ test('a member that is alone in a partition confirms writes without its peers, a
   await cut.state.setAndSpread('flag', true)
   t.is(cut.size, 1)
   t.true(cut.health().ready)
+  const isolated = () => cut.health().problems.find(({ code }) => code === 'isolated')
+  await until(() => /0 count as live/.test(isolated()?.message ?? ''))
+  t.regex(isolated()?.remedy ?? '', /^Check the network/)
   tc.heal()
   await until(() => a.state.get('flag') === true && cut.health().healthy)
+})
+
+test('members warn while their profiles differ', async (t) => {
+  const options = { failureDetector: { patienceMs: 600_000 }, logger: {} }
+  await using lan = await Cluster.start({ ...options, name: 'web-1', profile: 'lan' })
+  await using wan = await Cluster.start({
+    ...options,
+    name: 'web-2',
+    profile: 'wan',
+    seeds: [lan.self.address],
+  })
+  const warning = (cluster: Cluster) =>
+    cluster.health().problems.find(({ code }) => code === 'profiles-differ')
+  await until(() => warning(lan) !== undefined && warning(wan) !== undefined)
+  t.like(warning(lan), { severity: 'warning', member: 'web-2' })
+  t.regex(warning(lan)?.message ?? '', /'wan' is set on web-2, but not on this member/)
+  t.regex(warning(wan)?.message ?? '', /'wan' is set on this member, but not on web-1/)
+  await wan.leave()
+  await until(() => warning(lan) === undefined)
 })
 
 test('members that share the wrong keys are unhealthy, and the rest of the cluster stays healthy', async (t) => {

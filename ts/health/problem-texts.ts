@@ -52,9 +52,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   ],
   isolated: ({ facts }) => [
     `no other member has answered for ${formatDuration(facts.silentMs)}; ${facts.living} count as live, ${facts.dead} as dead`,
-    facts.living === 0
-      ? 'Restart the other members. If they are running, check the network of this machine and the firewall rules for UDP.'
-      : 'Check the network of this machine and the firewall rules for UDP. If the other members are down, restart them.',
+    'Check the network of this machine and the firewall rules for UDP. If the other members are down, restart them.',
   ],
   'seed-silent': ({ address, detail, facts }) => [
     facts.answersTcpMs === undefined
@@ -204,6 +202,14 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `locks and updates would stop if ${detail} were lost: it runs ${facts.votersThere} of ${facts.voters} voters`,
     'Run members on at least three hosts, and in three zones if they have a `zone` tag. hearsay then spreads the voters. `hearsay locks` lists them.',
   ],
+  'profiles-differ': ({ member, detail, facts }) => {
+    const peers = facts.peers === 1 ? member : `${facts.peers} members, such as ${member}`
+    const [wan, others] = detail === 'wan' ? ['this member', peers] : [peers, 'this member']
+    return [
+      `the profile 'wan' is set on ${wan}, but not on ${others}; locks can expire early and fail over slowly`,
+      'Finish the rollout, or set the same `profile` on all members.',
+    ]
+  },
   'deployment-size-exceeded': ({ detail, facts }) => [
     `${detail} exceeds \`deploymentSize\` (${facts.size}); with more members than that, a lock can have two holders after a reboot`,
     'Raise `deploymentSize` on all members, or remove it and set `storage`.',

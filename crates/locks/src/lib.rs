@@ -23,6 +23,7 @@ mod message;
 mod peer;
 mod peer_table;
 mod placement;
+mod profiles;
 mod requests;
 mod token_history;
 pub mod types;

@@ -38,6 +38,10 @@ pub const COORDINATOR_REQUESTS_MAX: usize = 1 << 20;
 /// cannot ask them all, and waits for a full session lease instead (`L9`).
 pub const HOLDERS_MAX: usize = 128;
 
+/// How many times as long as those of `lan` the leases of `wan` are. Members with different profiles rely on this
+/// ratio (`L32`).
+pub(crate) const LONG_LEASE_FACTOR: Time = 2;
+
 /// Adds 5 % to a wait for another member's lease or session to expire, to allow for clock drift (`L20`).
 pub fn with_drift_margin(time: Time) -> Time {
     time + time / 20
@@ -63,6 +67,8 @@ pub struct LocksConfig {
     pub renew: Time,
     /// How long a voter must be silent before it can be replaced without its consent; default 15 s (`L13`).
     pub hold: Time,
+    /// Whether the times above are the long ones of [`LocksConfig::wan`]; default false (`L32`).
+    pub has_long_leases: bool,
     /// Delay before the first retry of an unacknowledged message; default 100 ms.
     pub retry: Time,
     /// How long a process's event loop may be blocked before its locks are released; default 30 s (`L21`).
@@ -96,6 +102,7 @@ impl LocksConfig {
             lease: 2_500 * MS,
             renew: 750 * MS,
             hold: 15 * SECOND,
+            has_long_leases: false,
             retry: 100 * MS,
             blocked_max: 30 * SECOND,
             presume_dead_after: None,
@@ -111,13 +118,14 @@ impl LocksConfig {
     pub fn wan() -> LocksConfig {
         let lan = LocksConfig::lan();
         LocksConfig {
-            session: 2 * lan.session,
-            margin: 2 * lan.margin,
-            beat: 2 * lan.beat,
-            poll: 2 * lan.poll,
-            lease: 2 * lan.lease,
-            renew: 2 * lan.renew,
-            hold: 2 * lan.hold,
+            session: LONG_LEASE_FACTOR * lan.session,
+            margin: LONG_LEASE_FACTOR * lan.margin,
+            beat: LONG_LEASE_FACTOR * lan.beat,
+            poll: LONG_LEASE_FACTOR * lan.poll,
+            lease: LONG_LEASE_FACTOR * lan.lease,
+            renew: LONG_LEASE_FACTOR * lan.renew,
+            hold: LONG_LEASE_FACTOR * lan.hold,
+            has_long_leases: true,
             retry: 3 * lan.retry,
             ..lan
         }

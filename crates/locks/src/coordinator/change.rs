@@ -107,12 +107,11 @@ impl Coordinator {
         if context.config.lacks(LockRule::AgreedChange) {
             return true;
         }
-        let hold = with_drift_margin(context.config.hold);
         self.progress.iter().filter(|(id, _)| context.term.voters.contains(id)).all(|(id, progress)| {
             *id == context.me
                 || context.has_exited(*id)
                 || replied(progress)
-                || context.now >= progress.ack_received_at + hold
+                || context.now >= progress.ack_received_at + context.hold_wait(*id)
         })
     }
 
@@ -196,12 +195,11 @@ impl Coordinator {
         }
         // Start a change of voters only if no voter would stall it: each must be alive, have exited, or have
         // been silent long enough to be replaced without its consent.
-        let hold = with_drift_margin(context.config.hold);
         let reachable =
             self.progress.iter().filter(|(id, _)| term.voters.contains(id)).all(|(id, progress)| {
                 context.is_alive(*id)
                     || context.has_exited(*id)
-                    || context.now >= progress.ack_received_at + hold
+                    || context.now >= progress.ack_received_at + context.hold_wait(*id)
             });
         if !reachable && !context.config.lacks(LockRule::AgreedChange) {
             return None;

@@ -89,7 +89,7 @@ impl Coordinator {
         if self.grantable_keys.is_empty() {
             return;
         }
-        let lease_until = self.lease_until(context.me, context.term, context.config);
+        let lease_until = self.lease_end(context);
         if !self.may_grant(context, lease_until) {
             return;
         }
@@ -121,7 +121,7 @@ impl Coordinator {
         {
             self.add_to_holder_list(next);
         }
-        let lease_until = self.lease_until(context.me, context.term, context.config);
+        let lease_until = self.lease_end(context);
         if !self.may_grant(context, lease_until) {
             return;
         }

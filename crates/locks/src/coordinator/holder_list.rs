@@ -9,7 +9,6 @@ use super::lease::VoterProgress;
 use super::recovery::Recovery;
 use super::{Context, Coordinator};
 use crate::message::Holders;
-use crate::types::*;
 
 impl Coordinator {
     /// Whether the coordinator knows which members may hold locks, and may replicate that list.
@@ -42,18 +41,18 @@ impl Coordinator {
     /// The newest version of the holder list that a quorum has, like the commit index of Raft.
     pub fn committed_list_version(&self, context: &Context<'_>) -> u64 {
         let none_gone = BTreeSet::new();
-        let hold = with_drift_margin(context.config.hold);
         // With two voters, the coordinator is a quorum by itself, but the list must still reach the other
         // voter. If the coordinator exits, the other voter takes over with its own copy of the list. That
         // copy must be complete for as long as the other voter may believe that it is still a voter (`L8`).
-        let may_lack =
-            |s: &VoterProgress| context.term.voters.len() == 2 && context.now < s.ack_received_at + hold;
+        let may_lack = |v: MemberId, s: &VoterProgress| {
+            context.term.voters.len() == 2 && context.now < s.ack_received_at + context.hold_wait(v)
+        };
         let has = |list: u64| {
             let knows = |v: MemberId| {
                 v == context.me || self.progress.get(&v).is_some_and(|s| s.list_version >= list)
             };
             let lacks = |v: &MemberId| {
-                !knows(*v) && !context.has_exited(*v) && self.progress.get(v).is_some_and(may_lack)
+                !knows(*v) && !context.has_exited(*v) && self.progress.get(v).is_some_and(|s| may_lack(*v, s))
             };
             context.term.is_quorum(&none_gone, knows) && !context.term.voters.iter().any(lacks)
         };

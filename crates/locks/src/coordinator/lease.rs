@@ -42,9 +42,9 @@ pub struct VoterProgress {
 }
 
 impl Coordinator {
-    /// When the lease expires: `config.lease` after the send time of the newest RENEW that a quorum has
+    /// When the lease expires: `lease` after the send time of the newest RENEW that a quorum has
     /// acknowledged (`L3`).
-    pub fn lease_until(&self, me: MemberId, term: &Term, config: &LocksConfig) -> Time {
+    pub fn lease_until(&self, me: MemberId, term: &Term, config: &LocksConfig, lease: Time) -> Time {
         let none_gone = BTreeSet::new();
         if term.is_quorum(&none_gone, |v| v == me) {
             return Time::MAX;
@@ -58,21 +58,26 @@ impl Coordinator {
             have.insert(id);
             let half = config.lacks(LockRule::Majority) && have.len() * 2 >= term.voters.len();
             if half || term.is_quorum(&none_gone, |v| have.contains(&v)) {
-                return self.first_lease_until.max(sent + config.lease);
+                return self.first_lease_until.max(sent + lease);
             }
         }
         self.first_lease_until
     }
 
+    /// [`Coordinator::lease_until`] in the term of `context`.
+    pub(super) fn lease_end(&self, context: &Context<'_>) -> Time {
+        self.lease_until(context.me, context.term, context.config, context.agreed.lease)
+    }
+
     pub fn has_lease(&self, context: &Context<'_>) -> bool {
-        context.now < self.lease_until(context.me, context.term, context.config)
+        context.now < self.lease_end(context)
     }
 
     /// Whether a coordinator lease that expires at `until` is long enough for the coordinator to grant a lock
     /// to itself. The coordinator's own locks expire before its lease (`L7`), so a nearly expired lease must
     /// be renewed first.
     pub fn lease_covers_own_lock(context: &Context<'_>, until: Time) -> bool {
-        context.now.saturating_add(context.config.margin) < until
+        context.now.saturating_add(context.agreed.margin) < until
     }
 
     /// Whether the lease has expired, or is too short for a lock that the coordinator itself waits for.
@@ -81,7 +86,7 @@ impl Coordinator {
             let first = self.locks.get(key).and_then(|lock| lock.queue.front());
             first.is_some_and(|(member, _)| *member == context.me)
         };
-        let until = self.lease_until(context.me, context.term, context.config);
+        let until = self.lease_end(context);
         let waits = |s: &Session| s.requests.len() > s.held_count;
         let waits =
             || self.sessions.get(&context.me).is_some_and(waits) && self.grantable_keys.iter().any(is_mine);
@@ -127,12 +132,12 @@ impl Coordinator {
         let knows = self.knows_holders();
         // A RENEW assures the voter that it has not been replaced, but only up to the expiry of this lease.
         // After that, another coordinator may replace voters that still respond to this one (`L13`).
-        let leased = self.lease_until(context.me, context.term, context.config).min(context.now);
+        let leased = self.lease_end(context).min(context.now);
         let mut holders = None;
         // The lease does not grow with distance, and each ack uses up one round trip of it. Renewing sooner
         // leaves as many tries before the expiry as on a LAN.
         let renew =
-            context.config.renew.saturating_sub(context.voter_timeout(0, 1)).max(context.config.renew / 3);
+            context.agreed.renew.saturating_sub(context.voter_timeout(0, 1)).max(context.agreed.renew / 3);
         let due = |s: &VoterProgress| {
             let behind = knows && s.list_version < self.list_version;
             let lacks = self.no_lease_since.is_some() || !steady && !s.agrees_to_change || behind;
@@ -142,7 +147,7 @@ impl Coordinator {
                 s.sent_list_version < self.list_version && behind || s.sent_no_change != steady || confirms;
             let since = self.no_lease_since.is_some_and(|since| s.renew_sent_at < since);
             let soon = busy || s.sent_locks_in_use;
-            let every = if soon { renew } else { context.config.hold / 3 };
+            let every = if soon { renew } else { context.agreed.hold / 3 };
             let next = s.renew_sent_at + if lacks { context.config.retry } else { every };
             (context.now >= next || answered && has_update || since).then_some(behind)
         };

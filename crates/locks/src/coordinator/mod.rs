@@ -20,6 +20,7 @@ use crate::eligibility::Eligibility;
 use crate::message::Body;
 use crate::peer::Peer;
 use crate::peer_table::PeerTable;
+use crate::profiles::{AgreedTimes, Profiles};
 use crate::token_history::ForeignTokens;
 use crate::types::*;
 use change::VoterChange;
@@ -38,6 +39,9 @@ pub struct Context<'a> {
     pub me: MemberId,
     pub now: Time,
     pub config: &'a LocksConfig,
+    /// The leases on which this member may count in `term` (`L32`).
+    pub agreed: AgreedTimes,
+    pub profiles: &'a Profiles,
     pub term: &'a Term,
     pub peers: &'a PeerTable,
     pub round_trips: &'a RoundTrips,
@@ -67,6 +71,10 @@ impl Context<'_> {
     /// Interval between retries of a request to several members, which need not be voters.
     fn retry_interval(&self) -> Time {
         self.round_trips.farthest().timeout_micros(2 * self.config.retry, 1)
+    }
+    /// How long `voter` must be silent before it can be replaced without its consent (`L13`).
+    pub fn hold_wait(&self, voter: MemberId) -> Time {
+        self.profiles.hold_wait(self.config, voter)
     }
     pub fn is_alive(&self, id: MemberId) -> bool {
         id == self.me || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)

@@ -140,7 +140,7 @@ impl Locks {
         if self.client.is_empty() {
             self.client.checksum_sent_at = self.now;
             // After this long without contact, the coordinator may have dropped this member's session.
-            self.client.needs_sync |= self.now >= self.client.received_at + self.config.session;
+            self.client.needs_sync |= self.now >= self.client.received_at + self.agreed_times().session;
         }
         let is_try_lock = timeout == 0;
         let timeout = if is_try_lock { self.voter_timeout(TRY_LOCK_TIMEOUT, 12) } else { timeout };
@@ -213,7 +213,7 @@ impl Locks {
             // ask it for them (`L7`). The exception is while its session with the previous coordinator lasts:
             // it is then still on the list of holders, and will be asked.
             let by_session = if self.config.lacks(LockRule::KeepOwn) { 0 } else { self.client.held_until };
-            return self.lease_until().saturating_sub(self.config.margin / 2).max(by_session);
+            return self.lease_until().saturating_sub(self.agreed_times().margin / 2).max(by_session);
         }
         self.client.held_until
     }
@@ -357,7 +357,8 @@ impl Locks {
     fn next_heartbeat_at(&self) -> Time {
         let client = &self.client;
         // A failover between far voters takes longer, so the holder keeps more of its lease in reserve.
-        let beat = self.config.beat.saturating_sub(self.voter_timeout(0, 6)).max(self.config.beat / 8);
+        let beat = self.agreed_times().beat;
+        let beat = beat.saturating_sub(self.voter_timeout(0, 6)).max(beat / 8);
         let every = if client.holds_any_lock() { beat } else { self.config.poll };
         let every = if client.is_beat_pending { self.retry_interval() } else { every };
         // Each grant extends the session lease, so a member that takes one lock after another could skip
@@ -401,7 +402,7 @@ impl Locks {
         // After a whole session lease the first ack is useless, and the releases must not pile up.
         let is_retry = self.client.is_sync_pending
             && self.client.sync_sent_at > 0
-            && at < self.client.synced_at + self.config.session;
+            && at < self.client.synced_at + self.agreed_times().session;
         if !is_retry {
             self.client.requests.drop_finished();
             self.client.synced_at = at;
@@ -552,8 +553,21 @@ impl Locks {
 
     fn extend_session(&mut self, at: Time) {
         let from = if self.config.lacks(LockRule::CountFromSend) { self.now } else { at };
-        let until = from + self.config.session - self.config.margin;
-        self.client.held_until = self.client.held_until.max(until);
+        self.client.held_until = self.client.held_until.max(self.session_end(from));
+    }
+
+    /// When a session lease that counts from `from` expires for its holder.
+    fn session_end(&self, from: Time) -> Time {
+        let agreed = self.agreed_times();
+        from + agreed.session - agreed.margin
+    }
+
+    /// Cuts a long session lease short if the new term has short leases. Once this member has reported its locks to
+    /// that term's coordinator, the coordinator waits only for the short lease (`L32`).
+    pub(super) fn shorten_session(&mut self) {
+        if self.agreed_times().session < self.config.session {
+            self.client.held_until = self.client.held_until.min(self.session_end(self.now));
+        }
     }
 
     fn handle_grant(&mut self, from: MemberId, at: Time, request: u64, token: u64, confirm: bool) {
@@ -571,7 +585,7 @@ impl Locks {
                     self.extend_session(at);
                 }
                 let counts = from != self.id && !self.config.lacks(LockRule::CountFromSend);
-                let late = counts && self.now >= at + self.config.session - self.config.margin;
+                let late = counts && self.now >= self.session_end(at);
                 if late || self.now >= self.held_until() {
                     // The grant is so old that the lock would expire immediately. Send a heartbeat, so that
                     // the coordinator resends the grant with a newer timestamp.

@@ -33,6 +33,7 @@ use crate::coordinator::{Context, Coordinator};
 use crate::eligibility::Eligibility;
 use crate::message::{Body, LockMessage};
 use crate::peer_table::PeerTable;
+use crate::profiles::{AgreedTimes, Profiles};
 use crate::types::*;
 use bootstrap::Bootstrap;
 pub use bootstrap::{Joined, Vacancy};
@@ -67,6 +68,7 @@ pub struct Locks {
     peers: PeerTable,
     round_trips: RoundTrips,
     eligibility: Eligibility,
+    profiles: Profiles,
     term: Option<Term>,
     vote: Vote,
     promise: Option<HeirPromise>,
@@ -103,6 +105,7 @@ impl Locks {
             peers: PeerTable::default(),
             round_trips: RoundTrips::default(),
             eligibility: Eligibility::default(),
+            profiles: Profiles::default(),
             term: None,
             vote: Vote::default(),
             promise: None,
@@ -141,6 +144,7 @@ impl Locks {
         self.peers = before.peers;
         self.round_trips = before.round_trips;
         self.eligibility = before.eligibility;
+        self.profiles = before.profiles;
         self.bootstrap.joined = before.bootstrap.joined;
         self.inherit_saved_votes(before.saved_votes);
         self.events = before.events;
@@ -178,6 +182,15 @@ impl Locks {
     /// leases do not.
     pub fn set_round_trip(&mut self, id: MemberId, round_trip: Option<RoundTrip>) {
         self.round_trips.set(id, round_trip);
+    }
+
+    /// The leases on which this member may count in its current term (`L32`).
+    fn agreed_times(&self) -> AgreedTimes {
+        self.agreed_times_in(self.term.as_ref())
+    }
+
+    fn agreed_times_in(&self, term: Option<&Term>) -> AgreedTimes {
+        self.profiles.agreed_times(&self.config, self.id, term)
     }
 
     /// The timeout for `trips` round trips to the farthest voter, and at least `floor`.
@@ -383,6 +396,8 @@ impl Locks {
             me: self.id,
             now: self.now,
             config: &self.config,
+            agreed: self.profiles.agreed_times(&self.config, self.id, Some(term)),
+            profiles: &self.profiles,
             term,
             peers: &self.peers,
             round_trips: &self.round_trips,
@@ -405,7 +420,9 @@ impl Locks {
     /// When this member's coordinator lease expires; 0 if it is not the coordinator.
     fn lease_until(&self) -> Time {
         match (&self.coordinator, &self.term) {
-            (Some(coordinator), Some(term)) => coordinator.lease_until(self.id, term, &self.config),
+            (Some(coordinator), Some(term)) => {
+                coordinator.lease_until(self.id, term, &self.config, self.agreed_times().lease)
+            }
             _ => 0,
         }
     }

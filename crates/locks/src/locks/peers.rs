@@ -38,6 +38,11 @@ impl Locks {
         self.eligibility.placements.insert(id, placement);
     }
 
+    /// Reports that a peer has announced long leases (`L32`). For a new peer, call this before [`Locks::handle_peer`].
+    pub fn record_long_leases(&mut self, id: MemberId) {
+        self.profiles.record_long_leases(id);
+    }
+
     /// Reports whether this member has the full cluster state; the default is true. An unsynced member
     /// declines to become a voter (`L12`).
     pub fn set_synced(&mut self, is_synced: bool) {
@@ -124,6 +129,7 @@ impl Locks {
     /// kept.
     pub fn forget(&mut self, id: MemberId) {
         self.eligibility.forget(id);
+        self.profiles.forget(id);
         if self.term.as_ref().is_none_or(|t| !t.voters.contains(&id))
             && !self.vote.invited_voters.contains(&id)
         {
@@ -176,6 +182,7 @@ impl Locks {
             if let Some(id) = oldest.map(|(id, _)| *id) {
                 self.peers.remove(&id);
                 self.eligibility.forget(id);
+                self.profiles.forget(id);
             }
         }
     }

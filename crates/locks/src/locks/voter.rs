@@ -156,7 +156,7 @@ impl Locks {
             // Count the lease only up to now, because a coordinator that is a quorum by itself has an
             // unlimited lease, but can be replaced as soon as it steps down. A coordinator that has no lease
             // yet keeps the deadline that it had as a voter.
-            let leased = self.lease_until().min(self.now) + self.config.hold;
+            let leased = self.lease_until().min(self.now) + self.agreed_times().hold;
             return if changes { 0 } else { leased.max(self.vote.certain_until) };
         }
         self.vote.certain_until
@@ -165,6 +165,7 @@ impl Locks {
     /// Until when this member can be certain that the voters of the newly adopted `term` have not been
     /// replaced (`L13`). The coordinator's lease renewals extend this time later.
     pub(super) fn certain_until_in(&self, term: &Term) -> Time {
+        let hold = self.agreed_times_in(Some(term)).hold;
         match &self.term {
             // This term merges the group into another, and this member knows nothing about changes to that
             // group's voters.
@@ -174,14 +175,12 @@ impl Locks {
             // A new voter cannot be replaced until `config.hold` after it agreed to become a voter.
             Some(mine) if mine.group == term.group => match &self.bootstrap.invitation {
                 Some((number, voters, at)) if *number + 1 == term.number && *voters == term.voters => {
-                    at + self.config.hold
+                    at + hold
                 }
                 _ => 0,
             },
             // A new group began after this member agreed to its bootstrap, so count from that agreement.
-            _ if term.number == 1 => {
-                self.bootstrap.agreed_at(term.coordinator).map_or(0, |at| at + self.config.hold)
-            }
+            _ if term.number == 1 => self.bootstrap.agreed_at(term.coordinator).map_or(0, |at| at + hold),
             _ => 0,
         }
     }
@@ -254,7 +253,7 @@ impl Locks {
             self.vote.retiring_until.get_or_insert(until);
         }
         if heard > 0 && sent > self.vote.change_requested_at {
-            self.vote.certain_until = heard.min(self.now) + self.config.hold;
+            self.vote.certain_until = heard.min(self.now) + self.agreed_times().hold;
             if steady {
                 self.vote.invited_voters.clear();
                 self.vote.retiring_until = None;

@@ -20,6 +20,12 @@ use crate::shared::wire::{
 use crate::state::updates::UpdateRule;
 use crate::time::{Mono, Now};
 
+/// Capability bit: the member has the lock leases of the profiles `local` and `lan` (`L32`). The previous release sets
+/// neither this bit nor [`HAS_LONG_LEASES`].
+pub(super) const HAS_SHORT_LEASES: u64 = 1 << 62;
+/// Capability bit: the member has the lock leases of the profile `wan` (`L32`).
+pub(super) const HAS_LONG_LEASES: u64 = 1 << 58;
+
 /// Bit offset within a member ID of the hash that identifies the member's machine. The hash sits in the
 /// middle, because the lower 32 bits set the ring position and the top bits order the IDs, so both must stay
 /// random.
@@ -39,10 +45,11 @@ pub(super) fn generate_member_id_with_host(config: &Config, rng: &mut Rng) -> Me
     MemberId((id.0 & !(HOST_MASK << HOST_SHIFT) | (host & HOST_MASK) << HOST_SHIFT).max(1))
 }
 
-/// The capability bits that peers use when they choose lock voters.
+/// The capability bits that peers use when they choose lock voters and leases.
 pub(super) fn capabilities(config: &Config) -> u64 {
     let voting = if config.locks.declines_to_vote { DECLINES_TO_VOTE } else { 0 };
-    READS_SILENT | voting | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
+    let leases = if config.locks.has_long_leases { HAS_LONG_LEASES } else { HAS_SHORT_LEASES };
+    READS_SILENT | voting | leases | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
 }
 
 /// Identifies the machine on which a member runs.

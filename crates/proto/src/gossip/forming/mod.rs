@@ -145,6 +145,7 @@ impl Gossip {
     pub(crate) fn update_locks_member(&mut self, now: Now, id: MemberId) {
         self.report_missing_connection(id);
         self.update_placement(id);
+        self.report_long_leases(id);
         self.with_forming(now, |forming, cx| forming.handle_member(cx, id));
     }
 

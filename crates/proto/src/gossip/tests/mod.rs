@@ -16,6 +16,7 @@ mod large;
 mod locks;
 mod meeting;
 mod network;
+mod profiles;
 mod repair;
 mod rewritten;
 mod small_store;

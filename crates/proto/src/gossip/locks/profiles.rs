@@ -1,0 +1,52 @@
+//! Tells the locks which peers have long leases, and reports peers with another profile (`L32`).
+
+use std::sync::Arc;
+
+use crate::gossip::Gossip;
+use crate::gossip::voters::{HAS_LONG_LEASES, HAS_SHORT_LEASES};
+use crate::health::scan_interval;
+use crate::shared::member::MemberId;
+use crate::time::{Mono, Now};
+
+/// Describes the live peers whose profile has other leases than this member's.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ProfileMismatch {
+    /// The first name among those peers.
+    pub member: Arc<str>,
+    /// The number of those peers.
+    pub peers: usize,
+    /// Whether this member has the profile `wan`, so that those peers have `lan` or `local`.
+    pub is_wan: bool,
+}
+
+#[derive(Default)]
+pub(super) struct ProfileScan {
+    mismatch: Option<ProfileMismatch>,
+    next_at: Mono,
+}
+
+impl Gossip {
+    pub(in crate::gossip) fn report_long_leases(&mut self, id: MemberId) {
+        if self.roster.profile(id).is_some_and(|profile| profile.revision & HAS_LONG_LEASES != 0) {
+            self.locking.locks.record_long_leases(id);
+        }
+    }
+
+    /// `None` if each live peer has the same leases as this member, or runs a release that announces none. Call it
+    /// every few seconds.
+    pub fn profile_mismatch(&mut self, now: Now) -> Option<ProfileMismatch> {
+        if now.mono >= self.locking.profile_scan.next_at {
+            let next_at = now.mono + scan_interval(&self.roster);
+            self.locking.profile_scan = ProfileScan { mismatch: self.find_profile_mismatch(), next_at };
+        }
+        self.locking.profile_scan.mismatch.clone()
+    }
+
+    fn find_profile_mismatch(&self) -> Option<ProfileMismatch> {
+        let is_wan = self.config.locks.has_long_leases;
+        let other_leases = if is_wan { HAS_SHORT_LEASES } else { HAS_LONG_LEASES };
+        let peers = self.roster.live_profiles().filter(|profile| profile.revision & other_leases != 0);
+        let names: Vec<&Arc<str>> = peers.map(|profile| &profile.name).collect();
+        Some(ProfileMismatch { member: Arc::clone(names.iter().min()?), peers: names.len(), is_wan })
+    }
+}
