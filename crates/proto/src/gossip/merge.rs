@@ -118,9 +118,7 @@ impl Gossip {
             self.traffic.dropped_records_refused += 1;
             return false;
         }
-        if let Some(delete) = self.store.repeated_delete(now, hash.key_hash, entry)
-            && !self.is_unsupported_writer(entry.version.writer)
-        {
+        if let Some(delete) = self.store.repeated_delete(now, hash.key_hash, entry) {
             self.record_arrived(now, rumor, MergeOutcome::Known);
             if self.merge_entry(now, from, &delete, self.hasher().entry(&delete), Source::Quiet) {
                 self.spread_own(now, delete);

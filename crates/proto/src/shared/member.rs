@@ -118,8 +118,8 @@ pub const HAS_STORAGE: u64 = 1 << 59;
 pub const SHARES_PORT: u64 = 1 << 38;
 /// Capability bit: the member polls its peers for rumors, and responds to RUMOR_POLL (`R7`, `R8`).
 pub const POLLS_RUMORS: u64 = 1 << 39;
-/// Capability bit: the member repeats deletes (`S7`) and ranks young histories (`S14`). Beside a member without
-/// it, a member of an unsupported release can drop all its old entries.
+/// Capability bit: the member repeats deletes (`S7`) and ranks young histories (`S14`). The previous release
+/// treats a member without it as unsupported.
 pub const MERGES_HISTORIES: u64 = 1 << 61;
 /// Mask of the capability bits in [`Profile::revision`].
 pub const CAPABILITIES: u64 = !((1 << 32) - 1);

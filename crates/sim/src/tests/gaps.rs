@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
-use hearsay_proto::member::MERGES_HISTORIES;
 
 use crate::histories::deletes::LIFETIME;
 use crate::world::World;
@@ -476,49 +475,4 @@ fn a_delete_holds_although_its_value_was_the_last_write_before_a_pause() {
     s.world.resume(2);
     s.meet();
     assert_eq!(s.read("last"), None);
-}
-
-/// Starts three members, of which `unsupported` announce a release that does not repeat deletes.
-fn beside_unsupported(unsupported: &[usize], without: Option<RepairRule>) -> Sides {
-    let mut s = Sides::new(2, without);
-    for host in ALL {
-        s.world.start(host, &[]);
-        let lacked = if unsupported.contains(&host) { MERGES_HISTORIES } else { 0 };
-        s.world.command(host, |g, _| g.remove_capabilities(lacked));
-    }
-    (1..3).for_each(|host| s.world.join(host, 0));
-    s
-}
-
-#[test]
-fn a_member_of_an_unsupported_release_makes_no_side_drop_its_writes() {
-    for unsupported in [&[0][..], &[0, 1], &[0, 2], &[2]] {
-        let mut s = beside_unsupported(unsupported, None);
-        s.write(10, 1, None);
-        s.cut();
-        s.write(10, 1, None);
-        s.world.write(2, "stray", [1]);
-        s.world.run(LIFETIME * 5 / 4);
-        s.meet();
-        assert_eq!((s.lacking(0), s.read("stray")), (0, Some(1)), "beside {unsupported:?}");
-    }
-}
-
-#[test]
-fn a_backdated_default_of_an_unsupported_release_survives_the_return_of_a_canary() {
-    let mut s = beside_unsupported(&[0, 1], Some(RepairRule::Backdating));
-    s.write(1, 1, None);
-    s.delete(0, "k0");
-    s.write(1, 1, None);
-    s.delete(0, "k1");
-    s.world.run(5 * SECOND);
-    s.stop(2..3);
-    s.set_default(0, "k0");
-    s.world.run(SECOND);
-    s.restart(0..1);
-    s.restart(1..2);
-    s.world.run(LIFETIME * 5 / 4);
-    s.restart(2..3);
-    s.meet();
-    assert_eq!(s.read("k0"), Some(9));
 }
