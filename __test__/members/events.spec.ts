@@ -1,4 +1,4 @@
-import { EventEmitter } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import {
@@ -16,6 +16,7 @@ import { Announcer } from '../../ts/members/announcer.js'
 import { type ClusterEvents, type Lagged, toClusterEvent } from '../../ts/members/events.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
+import { until } from '../support/until.js'
 
 function stream(options: Partial<StreamOptions<string, string>> = {}) {
   const seen = { dropped: 0, closed: 0 }
@@ -304,4 +305,21 @@ test.serial('a slow events() consumer gets one lagged event with the number of d
     rest,
     Array.from({ length: 1_024 }, (_, i) => ({ type: 'rejoined', dropped: missed + i })),
   )
+})
+
+test('a member that was declared dead emits declaredDead and logs a warning when it is back', async (t) => {
+  const warnings: string[] = []
+  await using tc = await createTestCluster(2, {
+    failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },
+    logger: { warn: (fields, message) => void warnings.push(`${message} ${Reflect.get(fields, 'member')}`) },
+  })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const told = once(b, 'declaredDead')
+  tc.isolate(1)
+  await until(() => a.member('m1')?.liveness === 'dead')
+  // A sole peer takes the silence for its own isolation, and would drop its verdict.
+  await a.forceLeave('m1')
+  tc.heal()
+  t.like((await told)[0], { name: 'm1' })
+  t.true(warnings.includes('declaredDead m1'))
 })

@@ -288,6 +288,7 @@ const events = async (is: Is, cluster: Cluster): Promise<void> => {
     'memberRevived',
     'nameConflict',
     'ready',
+    'declaredDead',
   ] as const
   for (const name of names) cluster.on(name, (member) => is<Member>()(member))
   cluster.once('partitionHealed', (healed) => is<PartitionHealed>()(healed))

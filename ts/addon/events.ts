@@ -54,6 +54,7 @@ export type PlainEvent =
   | { type: 'otherCluster'; address: string; member: string }
   | { type: 'problems' }
   | { type: 'writesUnconfirmed'; writes: number }
+  | { type: 'declaredDead'; member: Member }
   | { type: 'adopt'; stream: number; fd: number }
   | { type: 'drained' }
   | { type: 'addressChosen'; address: string; why: string }
@@ -134,6 +135,8 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
       return { type: 'problems' }
     case 34:
       return { type: 'writesUnconfirmed', writes: reader.number() }
+    case 35:
+      return { type: 'declaredDead', member: reader.member() }
     case 40:
       return { type: 'adopt', stream: reader.number(), fd: reader.number() }
     case 41:

@@ -5,9 +5,9 @@ import type { Liveness, Member } from '../common/member.js'
 export interface PartitionHealed {
   /** Names of the members that are reachable again. */
   members: string[]
-  /** Number of entries received. */
+  /** Number of missed entries that arrived, from the other side or through a member of this side. */
   keysReceived: number
-  /** Number of entries sent. */
+  /** Number of entries that this member sent in repairs, excluding those that it forwarded by gossip. */
   keysSent: number
   /** Bytes sent and received to compare and repair the replicas. */
   bytes: number

@@ -66,6 +66,11 @@ export type ClusterEvents = {
   memberLeft: [member: Member]
   /** A member that was declared dead is reachable again, for example after a network partition. */
   memberRevived: [member: Member]
+  /**
+   * Other members had declared this member dead, for example while it was paused, and it is rejoining. They
+   * may have taken over its ring keys in the meantime.
+   */
+  declaredDead: [self: Member]
   /** A member's tags or address have changed. */
   memberUpdated: [member: Member]
   /** A network partition has healed, and the states of both sides have merged. */
@@ -98,6 +103,7 @@ export const EVENTS: Readonly<Record<keyof ClusterEvents, LogLevel | 'none'>> = 
   memberDied: 'none',
   memberLeft: 'debug',
   memberRevived: 'debug',
+  declaredDead: 'warn',
   memberUpdated: 'debug',
   partitionHealed: 'info',
   ready: 'info',

@@ -106,6 +106,8 @@ kinds! {
     33 Problems() control;
     /// This member is leaving, and no remaining member has confirmed this number of its writes.
     34 WritesUnconfirmed(writes: number) control;
+    /// Peers have declared this member dead, although it was running.
+    35 DeclaredDead(member: member) control;
     /// JavaScript must take over reading a message stream.
     40 Adopt(stream: number, fd: number) control;
     /// The send backlog has mostly drained.
@@ -239,6 +241,7 @@ impl EventQueue {
                 w.text(&address.to_string()).text(name.as_deref().unwrap_or_default())
             }),
             Event::Ready(m) => self.pack(Kind::Ready, |w| w.member(&m)),
+            Event::DeclaredDead(m) => self.pack(Kind::DeclaredDead, |w| w.member(&m)),
             Event::JoinEnded { joined } => self.pack(Kind::JoinEnded, |w| w.flag(joined)),
             Event::NameConflict { other } => self.pack(Kind::NameConflict, |w| w.member(&other)),
             Event::Rejoined { dropped } => self.pack(Kind::Rejoined, |w| w.number(dropped as f64)),

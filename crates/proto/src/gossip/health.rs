@@ -168,6 +168,19 @@ impl Gossip {
     pub(super) fn detect_own_partition(&mut self, now: Now) {
         let was_silent = self.detector.silence(now) >= self.config.detector.patience;
         self.health.heal.detect_own_partition(now.mono, &self.roster, was_silent);
+        if was_silent && self.has_missed_own_death(now) {
+            self.report_own_death(now);
+        }
+    }
+
+    /// Whether this member was paused for so long that it counted as dead, in a case where no peer says so (`D13`).
+    /// A sole peer takes the silence for its own isolation, and after a day all peers have forgotten this member.
+    fn has_missed_own_death(&self, now: Now) -> bool {
+        let pause = self.detector.recent_pause(now.mono);
+        let detection_time = self.config.detector.beat_period + self.config.detector.patience;
+        let has_sole_peer = live_peers(&self.roster) == 1;
+        let is_untold = has_sole_peer || pause >= self.config.forget_dead_after;
+        pause >= detection_time && is_untold && !self.leave.has_begun()
     }
 
     /// Records that this member has the same members and entries as `peer`, which may complete the recovery

@@ -1,12 +1,14 @@
 //! Graceful leave (`J5`). The member announces its leave so that peers send it no new work, and finishes the
-//! work that it has already accepted.
+//! work that it has already accepted. Peers that have missed the announcement ask for it later.
 
 use std::time::Duration;
 
 use super::Gossip;
-use crate::shared::member::{Liveness, MemberId};
+use crate::shared::budget::Class;
+use crate::shared::member::{Claim, Incarnation, Liveness, MemberId};
 use crate::shared::output::{CallError, Event};
 use crate::shared::record::Record;
+use crate::shared::wire::Message;
 use crate::time::{Mono, Now};
 
 /// If the leave timer fires more than this late, the process is assumed to have been paused, and the leave
@@ -16,6 +18,12 @@ const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
 const MISSED_DEPARTURES_MARGIN: Duration = Duration::from_secs(1);
 /// Maximum departures in one report to a leaving member.
 const REPORTED_DEPARTURES_MAX: usize = 16;
+
+/// Asks whether the member `id` has left. The question is the weakest possible claim, so it changes no member
+/// table, and the previous release ignores it.
+fn departure_question(id: MemberId) -> Claim {
+    Claim::plain(id, Incarnation(0), Liveness::Alive)
+}
 
 /// The phase of a graceful leave.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,6 +135,35 @@ impl Gossip {
         let chosen = self.rng.distinct(REPORTED_DEPARTURES_MAX, claims.len());
         for claim in chosen.into_iter().filter_map(|index| claims.get(index)) {
             self.post_claim(to, claim.clone());
+        }
+    }
+
+    /// Asks `to` whether members that are dead here have left. Call it with a heartbeat or its acknowledgement,
+    /// whose datagram the question shares.
+    pub(super) fn ask_about_departures(&mut self, to: MemberId) {
+        if !self.health.departures.is_due() {
+            return;
+        }
+        let absent: Vec<MemberId> = self.roster.dead_ids().collect();
+        let questions =
+            Vec::from_iter(self.health.departures.next(&absent).iter().copied().map(departure_question));
+        if !questions.is_empty() {
+            self.post(to, Message::Claims(questions), Class::Detector);
+        }
+    }
+
+    /// If `claim` asks about a member that has left, tells the sender so. If a newer process has taken the name and
+    /// then left, the sender gets the record of that process.
+    pub(super) fn answer_departure_question(&mut self, from: MemberId, claim: &Claim) {
+        if *claim != departure_question(claim.id) {
+            return;
+        }
+        if let Some((incarnation, Liveness::Left)) = self.roster.status(claim.id) {
+            self.post_claim(from, Claim::plain(claim.id, incarnation, Liveness::Left));
+        } else if let Some(successor) = self.roster.successor(claim.id)
+            && successor.liveness == Liveness::Left
+        {
+            self.post(from, Message::member(0, successor), Class::Members);
         }
     }
 

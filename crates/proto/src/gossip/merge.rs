@@ -9,7 +9,7 @@ use crate::replication::sync::{Arrived, MergeOutcome};
 use crate::shared::entry::writer::Writer;
 use crate::shared::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
 use crate::shared::history::DiscardReason;
-use crate::shared::member::MemberId;
+use crate::shared::member::{Liveness, MemberId};
 use crate::shared::record::{EntryHash, Record, RumorId};
 use crate::shared::wire::HOP_COLD;
 use crate::state::store::{MergedEntry, PREFETCHED_ENTRIES, RefusedEntry, Replaced, Retention, is_discard};
@@ -179,6 +179,7 @@ impl Gossip {
         let renewed = before.is_some_and(|b| b.live && b.renewed);
         if !renewed {
             self.emit_stored_entry(&stored, before.is_some_and(|b| b.live));
+            self.count_missed_entry(now, received, arrived);
         }
         self.join.record_entry(stored.version.stamp);
         // Defaults and renewed ephemeral values have old stamps, but were not missed.
@@ -200,6 +201,14 @@ impl Gossip {
         if let Some(before) = before.filter(|b| Retention::of(b.version) > Retention::of(entry.version)) {
             self.inherit_retention(now, &entry.key, before.version);
         }
+    }
+
+    /// Counts a new entry for [`Event::PartitionHealed`](crate::Event::PartitionHealed), if this member had missed it.
+    fn count_missed_entry(&mut self, now: Now, received: Received<'_>, arrived: Arrived) {
+        let Version { writer, stamp } = received.entry.version;
+        let is_repaired = arrived.wanted || matches!(received.source, Source::Repair(_));
+        let is_writer_dead = self.roster.dead() > 0 && self.roster.liveness(writer) == Some(Liveness::Dead);
+        self.health.heal.record_entry(now.mono, stamp, is_repaired || is_writer_dead);
     }
 
     /// Counts `before` for `health()` if `version` has discarded it, as opposed to overwriting it.

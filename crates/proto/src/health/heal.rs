@@ -1,7 +1,7 @@
 //! Tracks the recovery from a partition.
 //!
 //! A *heal* starts when the first dead member returns, and finishes when the Merkle roots are equal, or after
-//! 30 s. Its summary counts what anti-entropy exchanged in that time.
+//! 30 s. Its summary counts the missed entries that arrived in that time, and what anti-entropy sent.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::shared::metrics::SyncMetrics;
 use crate::shared::output::Healed;
 use crate::shared::roster::Roster;
 use crate::tables::Recent;
-use crate::time::Mono;
+use crate::time::{Mono, Now, Stamp};
 
 /// The recovery from a partition counts as finished after this time, even if the replicas still differ.
 pub const HEAL_DURATION_MAX: Duration = Duration::from_secs(30);
@@ -34,6 +34,8 @@ const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
 /// How long after a partition this member still counts as recently cut off. Accusations against it in that
 /// time are attributed to the partition.
 const RECENT_PARTITION_WINDOW: Duration = Duration::from_secs(5);
+/// Entries from the other side of a partition can overtake the news of its return by this much.
+const EARLY_ENTRY_LEAD_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of members remembered as having returned from a partition.
 const REVIVED_MAX: usize = 1_024;
 
@@ -52,12 +54,19 @@ pub struct Heal {
     joined_at: Option<Mono>,
     /// When this member last seemed partitioned from the majority, which may have declared it dead.
     partitioned_at: Option<Mono>,
+    /// When the user last got the event that this member was declared dead.
+    death_reported_at: Option<Mono>,
+    /// The missed entries that have recently arrived outside a recovery: when the last did, and their number.
+    early_entries: (Mono, u64),
 }
 
 struct CurrentHeal {
     since: Mono,
     /// When the latest dead member returned.
     last_return_at: Mono,
+    /// The same moment by the wall clock. Entries that were written earlier were missed.
+    missed_until: Stamp,
+    entries_received: u64,
     members: BTreeSet<Arc<str>>,
     /// The anti-entropy counters when the recovery began.
     before: SyncMetrics,
@@ -66,7 +75,15 @@ struct CurrentHeal {
 impl Heal {
     pub(super) fn new() -> Heal {
         let revived = Recent::new(REVIVED_MAX, REVIVAL_FAST_SYNC_TTL);
-        Heal { current: None, revived, returned_at: None, joined_at: None, partitioned_at: None }
+        Heal {
+            current: None,
+            revived,
+            returned_at: None,
+            joined_at: None,
+            partitioned_at: None,
+            death_reported_at: None,
+            early_entries: (Mono(0), 0),
+        }
     }
 
     /// Records that a dead member has returned.
@@ -96,6 +113,16 @@ impl Heal {
     /// Records that this member has refuted a report of its own death.
     pub fn record_own_death_refuted(&mut self, now: Mono) {
         self.returned_at = Some(now);
+    }
+
+    /// Whether to report to the user that this member was declared dead. Many peers send the same verdict, and
+    /// none can reach a new one within `patience`.
+    pub fn take_death_report(&mut self, now: Mono, patience: Duration) -> bool {
+        let is_new = self.death_reported_at.is_none_or(|at| at + patience <= now);
+        if is_new {
+            self.death_reported_at = Some(now);
+        }
+        is_new
     }
 
     /// Whether a partition has healed after `time`.
@@ -141,15 +168,35 @@ impl Heal {
 
     /// Records that the named member has returned from a partition, and starts tracking the recovery if it is
     /// the first to return.
-    pub fn begin(&mut self, now: Mono, name: Arc<str>, before: SyncMetrics) {
+    pub fn begin(&mut self, now: Now, name: Arc<str>, before: SyncMetrics) {
+        let early_entries = self.take_early_entries(now.mono);
         let heal = self.current.get_or_insert_with(|| CurrentHeal {
-            since: now,
-            last_return_at: now,
+            since: now.mono,
+            last_return_at: now.mono,
+            missed_until: Stamp::at(now.wall),
+            entries_received: early_entries,
             members: BTreeSet::new(),
             before,
         });
-        heal.last_return_at = now;
+        heal.last_return_at = now.mono;
+        heal.missed_until = Stamp::at(now.wall);
         heal.members.insert(name);
+    }
+
+    /// Counts a newly stored entry if this member has missed it, whether it came by anti-entropy or by gossip. If
+    /// it is not `is_known_missed`, that depends on whether it was `written` before the partition healed.
+    pub fn record_entry(&mut self, now: Mono, written: Stamp, is_known_missed: bool) {
+        if let Some(heal) = &mut self.current {
+            heal.entries_received += u64::from(is_known_missed || written < heal.missed_until);
+        } else if is_known_missed {
+            let earlier = self.take_early_entries(now);
+            self.early_entries = (now, earlier + 1);
+        }
+    }
+
+    fn take_early_entries(&mut self, now: Mono) -> u64 {
+        let (last_at, count) = std::mem::replace(&mut self.early_entries, (now, 0));
+        if now.since(last_at) <= EARLY_ENTRY_LEAD_MAX { count } else { 0 }
     }
 
     /// When the current recovery from a partition times out.
@@ -176,10 +223,10 @@ impl Heal {
     /// Ends the current recovery from a partition, and returns its summary. `after` has the current
     /// anti-entropy counters.
     pub fn finish(&mut self, now: Mono, after: SyncMetrics) -> Option<Healed> {
-        let CurrentHeal { since, members, before, .. } = self.current.take()?;
+        let CurrentHeal { since, members, before, entries_received, .. } = self.current.take()?;
         Some(Healed {
             members: members.into_iter().collect(),
-            keys_received: after.records_received - before.records_received,
+            keys_received: entries_received,
             keys_sent: after.records_sent - before.records_sent,
             bytes: after.bytes_sent + after.bytes_received - before.bytes_sent - before.bytes_received,
             duration_ms: now.since(since).as_millis() as u64,

@@ -6,6 +6,7 @@
 
 mod capacity;
 mod clock;
+mod departures;
 mod discards;
 pub mod heal;
 pub mod logging;
@@ -39,6 +40,7 @@ pub fn scan_interval(roster: &Roster) -> Duration {
 pub struct Health {
     pub clocks: clock::Clocks,
     pub heal: heal::Heal,
+    pub departures: departures::DepartureQuestions,
     pub capacity: capacity::Capacity,
     pub reports: reports::Reports,
     pub logger: logging::Logger,
@@ -49,6 +51,7 @@ impl Health {
         Health {
             clocks: clock::Clocks::default(),
             heal: heal::Heal::new(),
+            departures: departures::DepartureQuestions::default(),
             capacity: capacity::Capacity::new(config),
             reports: reports::Reports::default(),
             logger: logging::Logger::default(),

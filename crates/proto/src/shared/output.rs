@@ -94,7 +94,7 @@ pub struct Change {
 pub struct Healed {
     /// Names of the members that became reachable again.
     pub members: Vec<Arc<str>>,
-    /// Entries received by anti-entropy.
+    /// Missed entries that this member has stored, from anti-entropy or from gossip.
     pub keys_received: u64,
     /// Entries sent by anti-entropy.
     pub keys_sent: u64,
@@ -177,6 +177,8 @@ pub enum Event {
     NameConflict {
         other: Member,
     },
+    /// Peers have declared this member dead or removed it, although it was running. It rejoins by itself (`D13`).
+    DeclaredDead(Member),
     /// This member has removed values after a long absence (`S7`).
     Rejoined {
         dropped: u64,
@@ -395,7 +397,7 @@ impl std::fmt::Display for CallError {
             ),
             CallError::UnknownMember => f.write_str("no such member"),
             CallError::StillAlive => {
-                f.write_str("the member is not dead: it still answers, so use leave on that member instead")
+                f.write_str("the member is not dead: it still answers heartbeats, even if its event loop is blocked. Restart it, or stop its process")
             }
             CallError::Gone(how) => write!(f, "the member {how}"),
             CallError::TooManyObserved { max } => write!(f, "at most {max} members can be observed"),

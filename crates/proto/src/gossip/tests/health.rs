@@ -6,8 +6,9 @@ use super::network::{World, address, config};
 use crate::Config;
 use crate::gossip::HealthSignals;
 use crate::shared::config::Limits;
-use crate::shared::member::Tags;
-use crate::shared::output::StreamId;
+use crate::shared::member::{Accuser, Claim, Incarnation, Liveness, Tags};
+use crate::shared::output::{CallError, Event, StreamId};
+use crate::shared::wire::Message;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -165,12 +166,160 @@ fn a_full_lock_coordinator_is_reported_by_the_rejected_member() {
     let caller = (coordinator + 1) % 3;
     let request = world.command(caller, |g, now| g.lock(now, 2, secs(20))).unwrap();
     let full = LockMessage { group: term.group, term: term.number, body: Body::Full { request } };
-    world.inject(
-        caller,
-        term.coordinator,
-        address(coordinator),
-        &[crate::shared::wire::Message::Locks(Box::new(full))],
-    );
+    world.inject(caller, term.coordinator, address(coordinator), &[Message::Locks(Box::new(full))]);
     let mut reached = || Vec::from_iter(world.hosts[caller].gossip.take_reached_limits());
     assert_eq!([reached(), reached()], [vec![("requests at the lock coordinator", 1 << 20)], vec![]]);
+}
+
+/// How many times each host has reported that it was declared dead.
+fn own_deaths(world: &World) -> Vec<usize> {
+    let is_own_death = |event: &&Event| matches!(event, Event::DeclaredDead(_));
+    world.hosts.iter().map(|host| host.events.iter().filter(is_own_death).count()).collect()
+}
+
+fn pause(world: &mut World, host: usize, time: Duration) {
+    world.hosts[host].up = false;
+    world.run(time);
+    world.hosts[host].up = true;
+    world.run(secs(15));
+}
+
+#[test]
+fn a_paused_member_learns_once_of_each_of_its_deaths() {
+    for (count, paused) in [(2, 0), (2, 1), (3, 2), (5, 0)] {
+        let mut world = World::joined(count);
+        pause(&mut world, paused, secs(3));
+        assert_eq!(own_deaths(&world), vec![0; count], "a suspicion is no death");
+        for deaths in 1..=2 {
+            pause(&mut world, paused, secs(14));
+            let expected = Vec::from_iter((0..count).map(|host| if host == paused { deaths } else { 0 }));
+            assert_eq!(own_deaths(&world), expected);
+        }
+    }
+}
+
+#[test]
+fn an_isolated_member_learns_of_its_death_and_its_peers_of_none() {
+    let mut world = World::joined(3);
+    world.isolate(2);
+    world.run(secs(20));
+    world.cut.clear();
+    world.run(secs(20));
+    assert_eq!(own_deaths(&world), [0, 0, 1]);
+}
+
+#[test]
+fn a_member_learns_of_a_verdict_that_arrives_after_it_has_refuted_the_suspicion() {
+    let mut world = World::joined(3);
+    let (accuser, accused) = (world.id(0), world.id(2));
+    for (liveness, deaths) in [(Liveness::Suspect, 0), (Liveness::Dead, 1)] {
+        let accusers = vec![Accuser::new(accuser, 9.0)];
+        let claim = Claim { id: accused, incarnation: Incarnation(0), liveness, accusers };
+        world.inject(2, accuser, address(0), &[Message::Claims(vec![claim])]);
+        assert_eq!(own_deaths(&world), [0, 0, deaths]);
+    }
+}
+
+#[test]
+fn a_paused_member_learns_of_its_death_after_it_was_removed_or_forgotten() {
+    for is_removed in [true, false] {
+        let mut world = World::new();
+        for name in ["a", "b", "c"] {
+            let host =
+                world.add_with(Config { forget_dead_after: secs(60), ..config() }, name, Tags::new(), 0);
+            world.join(host, 0);
+        }
+        world.run(secs(8));
+        world.hosts[2].up = false;
+        world.run(secs(if is_removed { 15 } else { 90 }));
+        if is_removed {
+            world.command(0, |g, now| g.force_leave(now, "c")).unwrap();
+        }
+        pause(&mut world, 2, secs(2));
+        assert_eq!(own_deaths(&world), [0, 0, 1], "removed: {is_removed}");
+    }
+}
+
+#[test]
+fn force_leave_of_a_member_that_answers_advises_a_restart() {
+    let error = World::joined(2).command(0, |g, now| g.force_leave(now, "b")).unwrap_err();
+    assert_eq!(error, CallError::StillAlive);
+    assert!(error.to_string().contains("Restart it"), "{error}");
+}
+
+/// Five members, of which `a` and `b` have declared the others dead, and the reverse.
+fn split_cluster() -> World {
+    let mut world = World::joined(5);
+    world.cut = (0..2).flat_map(|left| (2..5).map(move |right| (left, right))).collect();
+    world.run(secs(20));
+    world
+}
+
+fn leave(world: &mut World, host: usize) {
+    world.command(host, |g, now| g.leave(now, secs(2)));
+    world.run(secs(3));
+    world.hosts[host].up = false;
+}
+
+#[test]
+fn a_departure_during_a_partition_reaches_the_other_side() {
+    let departures: [fn(&mut World); 3] = [
+        |world| leave(world, 4),
+        |world| {
+            world.restart(4, "e");
+            world.join(4, 2);
+            world.run(secs(5));
+            leave(world, 4);
+        },
+        |world| {
+            world.hosts[4].up = false;
+            world.run(secs(15));
+            world.command(2, |g, now| g.force_leave(now, "e")).unwrap();
+        },
+    ];
+    for (index, depart) in departures.into_iter().enumerate() {
+        let mut world = split_cluster();
+        depart(&mut world);
+        world.run(secs(30));
+        assert_eq!(world.liveness(0, "e"), Some(Liveness::Dead));
+        world.cut.clear();
+        world.run(secs(40));
+        for host in 0..4 {
+            assert_eq!(world.liveness(host, "e"), Some(Liveness::Left), "case {index}, host {host}");
+            assert_eq!(signals(&world, host).lost, []);
+        }
+    }
+}
+
+#[test]
+fn a_crash_during_a_partition_stays_a_death_and_the_questions_about_it_stop() {
+    let mut world = split_cluster();
+    world.hosts[4].up = false;
+    world.run(secs(15));
+    world.cut.clear();
+    world.run(secs(40));
+    for host in 0..4 {
+        assert_eq!(world.liveness(host, "e"), Some(Liveness::Dead));
+        assert!(!world.hosts[host].gossip.health.departures.is_due());
+    }
+}
+
+#[test]
+fn heal_summary_counts_each_missed_key_once_on_every_member_and_no_later_write() {
+    let mut world = split_cluster();
+    for (host, keys) in [(0, 50), (2, 30)] {
+        for key in 0..keys {
+            world
+                .command(host, |g, now| g.set(now, &[b'k', host as u8, key], b"1"[..].into(), None))
+                .unwrap();
+        }
+    }
+    world.run(secs(20));
+    world.cut.clear();
+    world.run_until(secs(30), |w| w.hosts.iter().all(|host| host.gossip.live_count() == 5));
+    world.run(secs(1) / 100);
+    world.command(0, |g, now| g.set(now, b"later", b"1"[..].into(), None)).unwrap();
+    world.run(secs(40));
+    let received = (0..5).map(|host| Vec::from_iter(world.heals(host).iter().map(|heal| heal.keys_received)));
+    assert_eq!(Vec::from_iter(received), [[30], [30], [50], [50], [50]]);
 }

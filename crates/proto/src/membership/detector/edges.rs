@@ -171,7 +171,7 @@ pub(super) struct Edges {
     /// next partner.
     list: Vec<Edge>,
     turn: usize,
-    next_beat: Mono,
+    pub(super) next_beat: Mono,
     /// Arrival statistics of the members that send heartbeats to this member.
     pub(super) watched: BTreeMap<MemberId, Box<HeartbeatArrivals>>,
     observed: BTreeSet<MemberId>,
@@ -582,6 +582,9 @@ impl Detector {
         let delay = now - edges.next_beat;
         self.distances.record_timer_delay(now, delay, roster.live_count());
         self.lag.record(delay, roster.live_count() + roster.dead());
+        if delay > h {
+            self.lag.record_pause(now, delay);
+        }
         let late = delay > h / 8;
         if late {
             edges.skip_next_samples();

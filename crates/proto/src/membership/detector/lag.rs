@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::Detector;
+use crate::time::Mono;
 
 /// Up to this many members, false suspicions cost too little work to prolong an overload.
 const UNAFFECTED_MEMBERS_MAX: usize = 100;
@@ -15,6 +16,8 @@ const WAIT_PER_LAG: u32 = 3;
 pub(super) struct LocalLag {
     last_delay: Duration,
     smoothed: Duration,
+    /// When this process last resumed after it had missed a heartbeat, and how long it was paused.
+    last_pause: (Mono, Duration),
 }
 
 impl LocalLag {
@@ -25,6 +28,10 @@ impl LocalLag {
         self.smoothed = if is_large { (self.smoothed * 3 + lasting) / 4 } else { Duration::ZERO };
     }
 
+    pub(super) fn record_pause(&mut self, now: Mono, pause: Duration) {
+        self.last_pause = (now, pause);
+    }
+
     /// How much longer than usual to wait for one response.
     pub(super) fn extra_wait(&self) -> Duration {
         self.smoothed * WAIT_PER_LAG
@@ -32,6 +39,14 @@ impl LocalLag {
 }
 
 impl Detector {
+    /// How long this process was paused, if it has resumed within the patience. Otherwise about zero.
+    pub fn recent_pause(&self, now: Mono) -> Duration {
+        let (resumed_at, pause) = self.lag.last_pause;
+        // A datagram can arrive before the overdue timers run.
+        let overdue = now.since(self.edges.next_beat.min(now));
+        if now.since(resumed_at) <= self.config.patience { pause.max(overdue) } else { overdue }
+    }
+
     /// The last-chance pings take longer under a lag, and so does the gossip that makes them unnecessary.
     pub(super) fn extra_patience(&self) -> Duration {
         self.lag.extra_wait() * self.config.probe_rounds * 2
