@@ -11,7 +11,8 @@ export const HOST_TESTS = {
   'socket.io': {
     specs: [
       'socket-io',
-      'socket-io-differential',
+      'differential/socket-io',
+      'socket-io-handlers',
       'socket-io-input',
       'socket-io-lifecycle',
       'socket-io-recovery',
@@ -21,7 +22,8 @@ export const HOST_TESTS = {
   'socket.io-adapter': {
     specs: [
       'socket-io',
-      'socket-io-differential',
+      'differential/socket-io',
+      'socket-io-handlers',
       'socket-io-input',
       'socket-io-lifecycle',
       'socket-io-recovery',
@@ -38,7 +40,7 @@ export const HOST_TESTS = {
     scenarios: ['nestjs'],
     companions: ['@nestjs/websockets'],
   },
-  'express-session': { specs: ['express-session', 'session-differential'], scenarios: ['sessions'] },
+  'express-session': { specs: ['express-session', 'differential/sessions'], scenarios: ['sessions'] },
   'better-auth': {
     specs: ['better-auth', 'better-auth-plugins'],
     scenarios: ['better-auth'],
@@ -70,7 +72,7 @@ export const HOST_TESTS = {
     scenarios: ['opentelemetry'],
     users: ['@opentelemetry/sdk-metrics', '@opentelemetry/sdk-trace-node'],
   },
-  '@fastify/session': { specs: ['express-session', 'session-differential'], scenarios: ['sessions'] },
+  '@fastify/session': { specs: ['express-session', 'differential/sessions'], scenarios: ['sessions'] },
   'koa-session': { scenarios: ['sessions'] },
   keyv: { comparisons: ['storages'], scenarios: ['cache'] },
   'cache-manager': { scenarios: ['cache'] },
