@@ -178,12 +178,16 @@ impl Locks {
         }
     }
 
+    /// The current term, and the proposal for the next one that this member has accepted.
+    pub fn voted_terms(&self) -> Option<VotedTerms> {
+        Some(VotedTerms { current: self.term.clone()?, accepted: self.vote.accepted.clone() })
+    }
+
     fn current_vote(&self) -> Option<SavedVote> {
-        let (term, accepted) = (self.term.as_ref()?, self.vote.accepted.clone());
-        let vote =
-            LastVote { id: self.id, group: term.group, number: term.number, accepted: accepted.is_some() };
-        let terms = Some(VotedTerms { current: term.clone(), accepted });
-        Some(SavedVote { vote, terms, has_left: self.leave_by.is_some() || self.has_left })
+        let terms = self.voted_terms()?;
+        let (group, number) = (terms.current.group, terms.current.number);
+        let vote = LastVote { id: self.id, group, number, accepted: terms.accepted.is_some() };
+        Some(SavedVote { vote, terms: Some(terms), has_left: self.leave_by.is_some() || self.has_left })
     }
 
     /// Acknowledges a Paxos proposal (with ACCEPTED). With storage, the ack waits until the proposal is on

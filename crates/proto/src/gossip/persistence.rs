@@ -2,12 +2,13 @@
 
 use super::Gossip;
 use super::outbound::ReadyOutput;
+use super::voters::has_host_hash;
 use crate::shared::config::RepairRule;
 use crate::shared::history::Birth;
-use crate::shared::member::HAS_STORAGE;
+use crate::shared::member::{HAS_STORAGE, MemberId};
 use crate::shared::output::Output;
 use crate::shared::record::{EntryHash, RecordHasher};
-use crate::shared::saved_rows::{Batch, VoterList, Write};
+use crate::shared::saved_rows::{Batch, SavedPeer, VoterList, VoterNotes, Write};
 use crate::state::persistence;
 use crate::state::store::PREFETCHED_ENTRIES;
 use crate::time::{Now, Stamp};
@@ -39,6 +40,11 @@ impl Gossip {
         self.store.track_unsaved();
         self.persistence.start(now);
         self.add_capabilities(HAS_STORAGE);
+    }
+
+    /// Identifies the machine on a system without [`crate::Config::host_hash`]. Call it before [`Gossip::restore`].
+    pub fn use_fallback_machine_id(&mut self, id: u64) {
+        self.persistence.machine.get_or_insert(id);
     }
 
     /// Announces how many entries [`Gossip::restore`] will load, which makes loading them faster.
@@ -88,14 +94,8 @@ impl Gossip {
                 self.locking.previous_instance = Some(own.id);
                 self.forming.restore(now.mono, row);
             }
-            Write::Member(row) => {
-                if self.persistence.restore(row) {
-                    let name = self.roster.hasher().key_hash(row.name.as_bytes());
-                    let address = persistence::restored_address(row.address, self.roster.me().address());
-                    self.join.remember(address, row.id, name, &mut self.rng);
-                    self.forming.restore_peer(row, address);
-                }
-            }
+            Write::Member(peer) => self.restore_peer(peer),
+            Write::VoterNotes(notes) => self.restore_voter_notes(now, notes.clone()),
             Write::Clusters(ids) => {
                 self.persistence.restore_clusters(ids);
                 self.forming.restore(now.mono, row);
@@ -126,6 +126,51 @@ impl Gossip {
             | Write::NoSurvivor(_)
             | Write::NoCoveragePart(_) => {}
         }
+    }
+
+    fn restore_peer(&mut self, peer: &SavedPeer) {
+        if !self.persistence.restore(peer) {
+            return;
+        }
+        let name = self.roster.hasher().key_hash(peer.name.as_bytes());
+        let address = persistence::restored_address(peer.address, self.roster.me().address());
+        self.join.remember(address, peer.id, name, &mut self.rng);
+        if persistence::was_neighbor(peer) && self.ran_on_this_machine(peer.id) {
+            self.forming.restore_peer(&SavedPeer { address, ..peer.clone() }, address);
+        } else {
+            self.forming.restore_peer(peer, address);
+        }
+    }
+
+    /// Whether a saved neighbor ran on this machine, as far as that shows without [`VoterNotes`].
+    fn ran_on_this_machine(&self, neighbor: MemberId) -> bool {
+        let has_same_machine = match self.config.host_hash {
+            Some(host) => has_host_hash(neighbor, host),
+            None => self.persistence.machine.is_some(),
+        };
+        has_same_machine || self.roster.me().address().ip().is_loopback()
+    }
+
+    /// A voter that ran on this machine follows it to a new IP address. Any other voter keeps its address.
+    fn restore_voter_notes(&mut self, now: Now, mut notes: Box<VoterNotes>) {
+        for note in &mut notes.voters {
+            if note.machine.is_some()
+                && note.machine == self.persistence.machine
+                && let Some(record) = &mut note.record
+            {
+                record.address.set_ip(self.roster.me().address().ip());
+            }
+        }
+        self.forming.restore(now.mono, &Write::VoterNotes(notes));
+    }
+
+    fn append_voter_notes(&mut self, writes: &mut Vec<Write>) {
+        self.forming.save_voter_notes(&self.roster, &self.locking.locks, self.persistence.machine, writes);
+    }
+
+    /// Whether the next start could wait for the wrong voters, unless a batch is saved first.
+    fn has_unsaved_voters(&self) -> bool {
+        self.forming.cold_start().has_unsaved(&self.roster) || self.forming.has_unsaved_voter_notes()
     }
 
     /// Requests that all writes so far be saved immediately. They are durable once [`Gossip::persisted`]
@@ -160,6 +205,7 @@ impl Gossip {
         self.persistence.save_births(self.store.ranking.births(), &mut writes);
         self.append_unsaved_votes(&mut writes);
         self.forming.save(&self.roster, &mut writes);
+        self.append_voter_notes(&mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
         let (recorded, taken) = self.store.unsaved_counts();
         let (me, coverage) = (self.roster.my_id(), &mut self.store.coverage);
@@ -182,7 +228,7 @@ impl Gossip {
         let (recorded, taken) = self.store.unsaved_counts();
         let has_unsaved = self.persistence.coverage.stop(now, &mut self.store.coverage)
             || recorded > taken
-            || self.forming.cold_start().has_unsaved(&self.roster);
+            || self.has_unsaved_voters();
         (self.persistence.is_on() && has_unsaved).then(|| self.persist_own(now))
     }
 
@@ -216,7 +262,7 @@ impl Gossip {
         let clusters = self.forming.ids_to_save(self.join.cluster_ids());
         self.persistence.record_changes(now.mono, recorded, taken, &self.roster, clusters);
         self.persistence.coverage.track(now.mono, &mut self.store.coverage);
-        let has_voters = self.persistence.is_on() && self.forming.cold_start().has_unsaved(&self.roster);
+        let has_voters = self.persistence.is_on() && self.has_unsaved_voters();
         self.persistence.await_votes(self.locking.locks.unsaved_votes().0 || has_voters);
         let due = self.persistence.deadline(taken) <= now.mono;
         if due {

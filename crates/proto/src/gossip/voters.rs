@@ -45,6 +45,11 @@ pub(super) fn generate_member_id_with_host(config: &Config, rng: &mut Rng) -> Me
     MemberId((id.0 & !(HOST_MASK << HOST_SHIFT) | (host & HOST_MASK) << HOST_SHIFT).max(1))
 }
 
+/// Whether the process `id` ran on the machine with this hash.
+pub(super) fn has_host_hash(id: MemberId, host: u64) -> bool {
+    id.0 >> HOST_SHIFT & HOST_MASK == host & HOST_MASK
+}
+
 /// The capability bits that peers use when they choose lock voters and leases.
 pub(super) fn capabilities(config: &Config) -> u64 {
     let voting = if config.locks.declines_to_vote { DECLINES_TO_VOTE } else { 0 };

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use hearsay_base::codec::*;
 use hearsay_base::layout;
-use hearsay_locks::types::{SavedVote, VOTERS_MAX};
+use hearsay_locks::types::{SavedVote, VOTERS_MAX, VotedTerms};
 
 use crate::shared::entry::Entry;
 use crate::shared::history::Births;
 use crate::shared::member::{Generation, Incarnation, Liveness, MemberId};
-use crate::shared::wire::{CoverageRows, SavedVoter};
+use crate::shared::wire::{CoverageRows, ProcessRecord, SavedVoter};
 use crate::time::{Second, Stamp, Wall};
 
 /// What a member saves about itself, to continue after a restart.
@@ -67,6 +67,55 @@ impl VoterList {
     }
 }
 
+/// Maximum number of voters in [`VoterNotes`]. Only merged directories have more than those of two terms.
+const VOTER_NOTES_MAX: usize = 255;
+
+/// What a member knows about the voters of the newest term, beyond its own votes (`L31`).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct VoterNotes {
+    /// The newest terms in any directory, while the member has no group. The exits count only together with them.
+    pub terms: Option<VotedTerms>,
+    pub voters: Vec<VoterNote>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VoterNote {
+    pub id: MemberId,
+    pub has_exited: bool,
+    /// It has left gracefully.
+    pub has_left: bool,
+    /// If the voter had the member's own IP address, identifies their machine.
+    pub machine: Option<u64>,
+    pub record: Option<ProcessRecord>,
+}
+
+impl VoterNotes {
+    /// Adds the notes of another directory.
+    pub fn merge(&mut self, other: &VoterNotes) {
+        if self.terms.as_ref().map(VotedTerms::rank) < other.terms.as_ref().map(VotedTerms::rank) {
+            self.terms.clone_from(&other.terms);
+        }
+        for theirs in &other.voters {
+            match self.voters.iter_mut().find(|mine| mine.id == theirs.id) {
+                Some(mine) => mine.merge(theirs),
+                None => self.voters.push(theirs.clone()),
+            }
+        }
+        self.voters.truncate(VOTER_NOTES_MAX);
+    }
+}
+
+impl VoterNote {
+    fn merge(&mut self, other: &VoterNote) {
+        self.has_exited |= other.has_exited;
+        self.has_left |= other.has_left;
+        if self.record.is_none() {
+            self.record.clone_from(&other.record);
+            self.machine = other.machine;
+        }
+    }
+}
+
 /// The values that a directory has had (`S7`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SavedCoverage {
@@ -114,6 +163,8 @@ pub enum Write {
     Survivor(SavedVoter),
     /// Removes the row of the survivor with this ID.
     NoSurvivor(MemberId),
+    /// Where the last voters ran, and which of them have exited.
+    VoterNotes(Box<VoterNotes>),
 }
 
 /// Identifies a row. A write replaces or removes the row with the same key.
@@ -129,6 +180,7 @@ pub enum RowKey {
     Voters,
     FormerIds,
     Survivor(MemberId),
+    VoterNotes,
     Member(Arc<str>),
     Entry(u64),
 }
@@ -151,6 +203,7 @@ impl Write {
             Write::Voters(_) => RowKey::Voters,
             Write::FormerIds(_) => RowKey::FormerIds,
             Write::Survivor(SavedVoter { id, .. }) | Write::NoSurvivor(id) => RowKey::Survivor(*id),
+            Write::VoterNotes(_) => RowKey::VoterNotes,
         }
     }
 
@@ -209,6 +262,13 @@ layout! {
     };
     struct SavedCoverage { process: u64, rows: CoverageRows };
     struct VoterList { group: u64, base: u64, list: Vec<SavedVoter> as U8<VOTERS_MAX> };
+    struct VoterNotes { terms: Option<VotedTerms> as Maybe, voters: Vec<VoterNote> as U8<VOTER_NOTES_MAX> };
+    struct VoterNote {
+        (has_exited, has_left),
+        id: MemberId,
+        machine: Option<u64> as Maybe,
+        record: Option<ProcessRecord> as Maybe,
+    };
 }
 
 /// Encodes a number in a fixed eight bytes, unlike the shorter encoding in messages.

@@ -229,6 +229,7 @@ fn restore(
     gossip.enable_persistence(now_since(origin));
     if let Some(id) = directory_id {
         gossip.use_directory(id);
+        gossip.use_fallback_machine_id(id);
     }
     restore_rows(&mut gossip, &mut store, origin)?;
     let batch = gossip.persist_own(now_since(origin));

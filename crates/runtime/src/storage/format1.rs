@@ -90,6 +90,7 @@ pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
         | Write::CoveragePart { .. }
         | Write::NoCoveragePart(_)
         | Write::Births(_)
+        | Write::VoterNotes(_)
         | Write::Survivor(_)
         | Write::NoSurvivor(_)
         | Write::NoMember(_)

@@ -15,7 +15,7 @@ use hearsay_proto::entry::writer::Writer;
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::history::{Births, Ranking};
 use hearsay_proto::member::MemberId;
-use hearsay_proto::saved_rows::{Own, RowKey, SavedCoverage, SavedPeer, VoterList, Write};
+use hearsay_proto::saved_rows::{Own, RowKey, SavedCoverage, SavedPeer, VoterList, VoterNotes, Write};
 use hearsay_proto::time::{Second, Wall};
 use hearsay_proto::wire::SavedVoter;
 
@@ -36,6 +36,7 @@ struct StoreSummary {
     clusters: BTreeSet<u64>,
     votes: BTreeMap<RowKey, Write>,
     voters: VoterList,
+    voter_notes: VoterNotes,
     births: Option<Births>,
     coverage: CoverageLoader,
     former_ids: Vec<MemberId>,
@@ -58,6 +59,7 @@ impl StoreSummary {
             Write::Clusters(ids) => self.clusters.extend(ids),
             Write::Vote { .. } => drop(self.votes.insert(row.key(), row.clone())),
             Write::Voters(voters) => self.voters.clone_from(voters),
+            Write::VoterNotes(notes) => self.voter_notes.clone_from(notes),
             Write::FormerIds(ids) => self.former_ids.clone_from(ids),
             Write::Survivor(member) => self.survivors.push(member.clone()),
             Write::Coverage(_) | Write::CoveragePart { .. } | Write::NoCoveragePart(_) => {}
@@ -287,6 +289,11 @@ fn merge_lock_rows(mine: &StoreSummary, theirs: &StoreSummary) -> Vec<Write> {
     if !theirs.former_ids.is_empty() {
         let added = theirs.former_ids.iter().filter(|id| !mine.former_ids.contains(id));
         writes.push(Write::FormerIds(mine.former_ids.iter().chain(added).copied().collect()));
+    }
+    let mut notes = mine.voter_notes.clone();
+    notes.merge(&theirs.voter_notes);
+    if notes != mine.voter_notes {
+        writes.push(Write::VoterNotes(Box::new(notes)));
     }
     let is_newer = theirs.voters.base > mine.voters.base;
     let newest = if is_newer { &theirs.voters } else { &mine.voters };

@@ -14,7 +14,7 @@ use hearsay_locks::types::{LastVote, SavedVote, VotedTerms};
 use hearsay_proto::entry::{Entry, KEY_BYTES_MAX};
 use hearsay_proto::history::Births;
 use hearsay_proto::member::{MemberId, NAME_BYTES_MAX};
-use hearsay_proto::saved_rows::{Own, Saved, SavedCoverage, SavedPeer, VoterList, Write};
+use hearsay_proto::saved_rows::{Own, Saved, SavedCoverage, SavedPeer, VoterList, VoterNotes, Write};
 use hearsay_proto::wire::{Decode, Field, Form, Limits, Reader, Rest, SavedVoter, Sink, name_is_valid};
 
 const OWN: u8 = 1;
@@ -38,8 +38,9 @@ const BIRTHS: u8 = 130;
 const COVERAGE: u8 = 131;
 const COVERAGE_PART: u8 = 132;
 const NO_COVERAGE_PART: u8 = 133;
+const VOTER_NOTES: u8 = 134;
 /// The optional tags whose rows this release keeps.
-const KNOWN_OPTIONAL: [u8; 3] = [COVERAGE, COVERAGE_PART, BIRTHS];
+const KNOWN_OPTIONAL: [u8; 4] = [COVERAGE, COVERAGE_PART, BIRTHS, VOTER_NOTES];
 
 /// A row in the body of a batch.
 pub(super) struct Row<'a> {
@@ -106,6 +107,10 @@ impl<'a> Row<'a> {
                 Some(vote_with_terms(directory, LastVote { id, group, number, accepted }, r.rest()))
             }
             (VOTERS, []) => read_whole(self.value).ok().map(Write::Voters),
+            (VOTER_NOTES, []) => {
+                let is_valid = |notes: &VoterNotes| notes.check(&Limits { value_bytes_max: 0 }).is_ok();
+                read_whole(self.value).ok().filter(is_valid).map(Box::new).map(Write::VoterNotes)
+            }
             (FORMER_IDS, []) => value(self.value, <Rest>::read).map(Write::FormerIds),
             (SURVIVOR, key) => {
                 let name = std::str::from_utf8(self.value).ok().filter(|name| name_is_valid(name))?.into();
@@ -208,9 +213,8 @@ impl Indexer {
         let previous_at = match row.tag {
             OWN => self.own.replace((at, row.parse()?)).map(|(at, _)| at),
             HISTORY => self.history.replace((at, row.parse()?)).map(|(at, _)| at),
-            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | COVERAGE | COVERAGE_PART | BIRTHS => {
-                self.others.insert((row.tag, row.key.into()), at)
-            }
+            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | COVERAGE | COVERAGE_PART | BIRTHS
+            | VOTER_NOTES => self.others.insert((row.tag, row.key.into()), at),
             NO_MEMBER => self.others.remove(&(MEMBER, row.key.into())),
             NO_VOTE => self.others.remove(&(VOTE, row.key.into())),
             NO_SURVIVOR => self.others.remove(&(SURVIVOR, row.key.into())),
@@ -281,6 +285,7 @@ pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
         }
         Write::NoVote { directory, id } => put_row(NO_VOTE, &vote_key(*directory, *id), &(), |(), _| {}, out),
         Write::Voters(voters) => put_row(VOTERS, &[], voters, VoterList::put, out),
+        Write::VoterNotes(notes) => put_row(VOTER_NOTES, &[], &**notes, VoterNotes::put, out),
         Write::FormerIds(ids) => put_row(FORMER_IDS, &[], ids, <Rest>::put, out),
         Write::Survivor(SavedVoter { id, name }) => {
             put_row(SURVIVOR, &id.0.to_le_bytes(), name, <Rest>::put, out)
@@ -305,6 +310,7 @@ fn put_row<T>(tag: u8, key: &[u8], value: &T, put: impl FnOnce(&T, &mut Vec<u8>)
 mod tests {
     use hearsay_proto::entry::Version;
     use hearsay_proto::member::{Generation, Incarnation, Liveness};
+    use hearsay_proto::saved_rows::VoterNote;
     use hearsay_proto::time::{Second, Stamp, Wall};
 
     use hearsay_proto::wire::{CoverageRow, CoverageRows};
@@ -383,6 +389,19 @@ mod tests {
                     list: vec![SavedVoter { id, name: "a".into() }],
                 }),
                 "0a00001b000000030000000000000004000000000000000102000000000000000161",
+            ),
+            (
+                Write::VoterNotes(Box::new(VoterNotes {
+                    terms: None,
+                    voters: vec![VoterNote {
+                        id,
+                        has_exited: true,
+                        has_left: false,
+                        machine: Some(7),
+                        record: None,
+                    }],
+                })),
+                "86000015000000000101020000000000000001070000000000000000",
             ),
             (Write::FormerIds(vec![id]), "0b0000080000000200000000000000"),
             (Write::Survivor(SavedVoter { id, name: "a".into() }), "0c080001000000020000000000000061"),

@@ -10,6 +10,7 @@ use crate::gossip::BootstrapProblem;
 use crate::membership::forming::Sign;
 use crate::shared::member::{Accuser, Claim, HAS_LOCKS, Incarnation, Liveness, MemberId};
 use crate::shared::output::{Event, Output, StreamId};
+use crate::shared::saved_rows::RowKey;
 use crate::{Config, Gossip, Seed};
 
 fn expecting(bootstrap_expect: usize) -> Config {
@@ -514,6 +515,103 @@ fn a_lone_host_with_workers_restarts_at_a_new_ip_address() {
         world.run(secs(12));
         assert_eq!(world.readiness(), [true]);
     }
+}
+
+fn on_machine(machine: u64) -> Config {
+    Config { host_hash: Some(machine), ..config() }
+}
+
+/// Two voters on machine 1. The first has `storage`, and has just crashed. The second has none.
+fn crash_beside_neighbor() -> World {
+    let mut world = hosts(2, true);
+    world.hosts[1].address = SocketAddr::from(([10, 0, 0, 1], 7947));
+    world.hosts[1].disk = None;
+    (0..2).for_each(|host| world.boot_with(host, on_machine(1), world.seeds(&[0])));
+    assert!(world.locks(1, secs(10)));
+    world.run(secs(5));
+    assert_eq!(world.hosts[0].gossip.voters().len(), 2);
+    world.power_off(&[0]);
+    world
+}
+
+/// Restarts host 0 at 10.0.0.`ip`, where the port of its former neighbor is closed. Returns whether it gets a lock.
+fn locks_at(world: &mut World, machine: u64, ip: u8, port: u16) -> bool {
+    world.hosts[0].address = SocketAddr::from(([10, 0, 0, ip], port));
+    world.closed.insert(SocketAddr::from(([10, 0, 0, ip], 7947)));
+    world.boot_with(0, on_machine(machine), world.seeds(&[0]));
+    world.locks(0, secs(15))
+}
+
+/// Makes the directory of host 0 look like one of the previous release.
+fn remove_voter_notes(world: &mut World) {
+    assert!(world.hosts[0].disk.as_mut().unwrap().remove(&RowKey::VoterNotes).is_some());
+}
+
+#[test]
+fn a_moved_directory_does_not_look_for_the_exit_of_its_neighbor_on_the_new_machine() {
+    for (port, has_notes) in [(7946, true), (7947, true), (7946, false)] {
+        let mut world = crash_beside_neighbor();
+        world.isolate(1);
+        if !has_notes {
+            remove_voter_notes(&mut world);
+        }
+        for start in 0..2 {
+            assert!(!locks_at(&mut world, 2, 9, port), "port {port}, start {start}");
+            let why = world.hosts[0].gossip.describe_missing_voters().unwrap();
+            assert!(why.contains("earlier voters") && why.contains("m1"), "{why}");
+        }
+    }
+}
+
+#[test]
+fn a_machine_sees_that_a_neighbor_has_exited_after_a_reboot_or_at_a_new_ip_address() {
+    for (machine, ip, has_notes) in [(2, 1, true), (1, 9, true), (1, 9, false)] {
+        let mut world = crash_beside_neighbor();
+        world.power_off(&[1]);
+        if !has_notes {
+            remove_voter_notes(&mut world);
+        }
+        assert!(locks_at(&mut world, machine, ip, 7946), "machine {machine} at 10.0.0.{ip}");
+    }
+}
+
+#[test]
+fn the_exit_of_a_saved_voter_is_remembered_after_its_directory_is_retired() {
+    for retired in 0..3 {
+        let mut world = cluster_with_storage();
+        (0..3).for_each(|host| world.stop(host));
+        world.boot(&[0, 1, 2], &[0, 1, 2]);
+        world.run(secs(5));
+        world.stop(retired);
+        let rest = [(retired + 1) % 3, (retired + 2) % 3];
+        for host in rest {
+            world.stop(host);
+            world.boot(&[host], &rest);
+            world.run(secs(3));
+        }
+        assert!(world.locks(rest[0], secs(20)), "host {retired} is retired");
+    }
+}
+
+#[test]
+fn a_retired_directory_leaves_its_later_term_with_the_others() {
+    let mut world = hosts(4, true);
+    world.boot(&[0, 1, 2], &[0, 1, 2]);
+    assert!(world.locks(0, secs(10)));
+    world.run(secs(5));
+    (0..2).for_each(|host| world.stop(host));
+    world.boot(&[3], &[2]);
+    world.run_until(secs(60), |world| world.hosts[3].gossip.voters().len() == 2);
+    world.stop(2);
+    world.isolate(3);
+    assert!(world.locks(3, secs(10)));
+    world.boot(&[0, 1, 2], &[0, 1, 2]);
+    world.run(secs(5));
+    world.stop(2);
+    world.boot(&[0, 1], &[0, 1]);
+    assert!(!world.locks(0, secs(20)));
+    let why = world.hosts[0].gossip.describe_missing_voters().unwrap();
+    assert!(why.contains("m3"), "{why}");
 }
 
 #[test]

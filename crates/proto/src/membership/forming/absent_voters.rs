@@ -11,6 +11,7 @@ use hearsay_locks::types::{LockRule, Presence, VOTERS_MAX};
 
 use super::{Action, Context, Forming, View};
 use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::roster::Roster;
 use crate::shared::wire::{Message, ProcessRecord, QuorumReport, VoterRecord};
 use crate::time::Mono;
 
@@ -36,7 +37,9 @@ impl AbsentVoters {
     /// Keeps the record of a member that the member table has dropped, if it is a voter. Returns whether it is.
     pub fn keep(&mut self, locks: &Locks, id: MemberId) -> bool {
         let is_voter = is_voter(locks, id);
-        self.kept.extend(is_voter.then_some(id));
+        if is_voter {
+            self.kept.insert(id);
+        }
         is_voter
     }
 
@@ -96,12 +99,19 @@ impl Forming {
         known.map(|(name, address)| ProcessRecord { name, address }).or_else(|| self.saved_term.record_of(id))
     }
 
+    /// As [`Forming::record_of`], but `id` may also be this member.
+    pub(super) fn record_of_any(&self, roster: &Roster, id: MemberId) -> Option<ProcessRecord> {
+        let me = roster.me();
+        if id == me.id() {
+            return Some(ProcessRecord { name: me.name().clone(), address: me.address() });
+        }
+        self.record_of(id)
+    }
+
     /// Sends what this member knows about the voter `id`, if anything.
     pub fn report_voter(&self, cx: &mut Context<'_>, to: MemberId, id: MemberId) {
         let (has_exited, counts_as_exited) = (cx.locks.has_exited(id), cx.locks.counts_as_exited(id));
-        let me = cx.view.roster.me();
-        let own = (id == me.id()).then(|| ProcessRecord { name: me.name().clone(), address: me.address() });
-        let record = own.or_else(|| self.record_of(id));
+        let record = self.record_of_any(cx.view.roster, id);
         if counts_as_exited || record.is_some() {
             let voter = VoterRecord { has_exited, counts_as_exited, is_removed: false, id, record };
             cx.actions.push(Action::Send { to, message: Message::VoterRecord(voter) });

@@ -42,9 +42,9 @@ impl Memory {
 }
 
 impl Forming {
-    /// Restores a saved peer, whose address is now `address`.
+    /// Restores a saved peer, which is expected at `address`.
     pub fn restore_peer(&mut self, peer: &SavedPeer, address: SocketAddr) {
-        self.saved_term.restore_peer(peer, address);
+        self.saved_term.restore_peer(peer);
         if peer.liveness == Liveness::Left {
             self.memory.left.insert(peer.id);
         } else {

@@ -15,13 +15,15 @@ use super::{Action, Context, Forming, View};
 use crate::shared::member::{Liveness, MemberId};
 use crate::shared::output::SeedCheck;
 use crate::shared::roster::Roster;
-use crate::shared::saved_rows::{SavedPeer, Write};
+use crate::shared::saved_rows::{SavedPeer, VoterNote, VoterNotes, Write};
 use crate::shared::wire::{Message, ProcessRecord, SAVED_EXITS_MAX, SavedTerm, VoterRecord};
 use crate::time::Mono;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of random peers that each check asks for the processes that have used their directories.
 const CHECK_FANOUT: usize = 4;
+/// How often a member without lock requests sends SAVED_TERM after it has met a peer or learned something new.
+const SHARING_ROUNDS: u32 = 3;
 
 /// What the storage directories of the live members say about the last group of voters.
 #[derive(Default)]
@@ -31,34 +33,73 @@ pub(super) struct SavedTermWait {
     newest: Option<VotedTerms>,
     /// The processes that have used this directory, each with the first token of its last term.
     predecessors: BTreeMap<MemberId, u64>,
-    /// The saved peers, and the voters of `newest` that peers have named.
+    /// The saved peers, and the voters of `newest` that peers have named. The IP address is unspecified for a
+    /// neighbor on a machine that this directory may have left.
     records: BTreeMap<MemberId, ProcessRecord>,
     /// The processes that this directory saw leave, and the voters of `newest` that peers saw leave.
     left: BTreeSet<MemberId>,
     /// The other voters of `newest` that count as exited.
     exited: BTreeSet<MemberId>,
+    /// The notes that this process has saved.
+    written: VoterNotes,
+    /// Whether a peer or a port check has added something that belongs in the notes.
+    has_news: bool,
     check_at: Mono,
     checks: usize,
+    share_at: Mono,
+    sharing_rounds_left: u32,
 }
 
 impl SavedTermWait {
-    /// Restores a stored row. Unlike a revival (`L22`), this also trusts the votes of other directories, because
-    /// workers merge the directories that share their path.
+    /// Restores a stored row. Unlike a revival (`L22`), this also trusts the votes in a copy of a directory.
     pub fn restore(&mut self, row: &Write) {
         match row {
             Write::Own(own) => _ = self.predecessors.entry(own.id).or_default(),
             Write::Vote { saved, .. } => {
                 self.predecessors.insert(saved.vote.id, saved.terms.as_ref().map_or(0, |t| t.current.base));
-                self.left.extend(saved.has_left.then_some(saved.vote.id));
-                saved.terms.iter().for_each(|terms| self.adopt(terms));
+                if saved.has_left {
+                    self.left.insert(saved.vote.id);
+                }
+                if let Some(terms) = &saved.terms {
+                    self.adopt(terms);
+                }
             }
+            Write::VoterNotes(notes) => self.restore_notes(notes),
             _ => {}
         }
     }
 
-    pub fn restore_peer(&mut self, peer: &SavedPeer, address: SocketAddr) {
-        self.records.insert(peer.id, ProcessRecord { name: peer.name.clone(), address });
-        self.left.extend((peer.liveness == Liveness::Left).then_some(peer.id));
+    fn restore_notes(&mut self, notes: &VoterNotes) {
+        if let Some(terms) = &notes.terms {
+            self.adopt(terms);
+        }
+        for note in &notes.voters {
+            if let Some(record) = &note.record {
+                self.add_record(note.id, record);
+            }
+            if note.has_exited {
+                self.exited.insert(note.id);
+            }
+            if note.has_left {
+                self.left.insert(note.id);
+            }
+        }
+    }
+
+    pub fn restore_peer(&mut self, peer: &SavedPeer) {
+        self.add_record(peer.id, &ProcessRecord { name: peer.name.clone(), address: peer.address });
+        if peer.liveness == Liveness::Left {
+            self.left.insert(peer.id);
+        }
+    }
+
+    /// Keeps the first record of a process that has an IP address.
+    fn add_record(&mut self, id: MemberId, record: &ProcessRecord) {
+        let lacks_ip = |record: &ProcessRecord| record.address.ip().is_unspecified();
+        if self.records.get(&id).is_none_or(|known| lacks_ip(known) && !lacks_ip(record)) {
+            self.records.insert(id, record.clone());
+            self.record_news();
+        }
     }
 
     pub fn record_of(&self, id: MemberId) -> Option<ProcessRecord> {
@@ -68,7 +109,23 @@ impl SavedTermWait {
     fn adopt(&mut self, terms: &VotedTerms) {
         if self.newest.as_ref().is_none_or(|newest| newest.rank() < terms.rank()) {
             self.newest = Some(terms.clone());
+            self.record_news();
         }
+    }
+
+    fn record_news(&mut self) {
+        self.has_news = true;
+        self.share_again();
+    }
+
+    pub fn share_again(&mut self) {
+        self.sharing_rounds_left = SHARING_ROUNDS;
+    }
+
+    /// When [`Forming::share_saved_term`] is due. A search for a group exchanges the same reports.
+    pub fn sharing_deadline(&self, locks: &Locks) -> Mono {
+        let is_sharing = self.sharing_rounds_left > 0 && self.newest.is_some() && locks.is_idle();
+        if is_sharing { self.share_at } else { Mono::FAR }
     }
 
     fn voters(&self) -> BTreeSet<MemberId> {
@@ -78,8 +135,12 @@ impl SavedTermWait {
     /// Records that these processes have exited, or that an operator has given them up.
     pub fn record_exits(&mut self, ids: &[MemberId]) {
         let voters = self.voters();
-        self.exited.extend(ids);
         self.exited.retain(|id| voters.contains(id));
+        for id in ids.iter().filter(|id| voters.contains(id)) {
+            if self.exited.insert(*id) {
+                self.record_news();
+            }
+        }
     }
 
     pub fn handle_record(&mut self, voter: &VoterRecord) {
@@ -87,9 +148,11 @@ impl SavedTermWait {
             return;
         }
         if let Some(record) = &voter.record {
-            self.records.entry(voter.id).or_insert_with(|| record.clone());
+            self.add_record(voter.id, record);
         }
-        self.exited.extend(voter.counts_as_exited.then_some(voter.id));
+        if voter.counts_as_exited {
+            self.record_exits(&[voter.id]);
+        }
     }
 
     /// Handles a check that found both ports closed at an address on this machine.
@@ -120,8 +183,7 @@ impl SavedTermWait {
     }
 }
 
-/// A live peer on the machine that has this IP address. Successive checks ask them in turn, because members of
-/// 37a6c6ef check no ports for another.
+/// A live peer on the machine that has this IP address. Successive checks ask them in turn, in case one is silent.
 fn pick_neighbor(roster: &Roster, ip: IpAddr, check: usize) -> Option<MemberId> {
     let peers = roster.live_profiles().filter(|peer| peer.id != roster.my_id() && !peer.is_forwarded());
     let neighbors = Vec::from_iter(peers.filter(|peer| peer.address.ip() == ip));
@@ -159,30 +221,44 @@ impl Forming {
         if cx.now.mono >= self.saved_term.check_at {
             self.saved_term.check_at = cx.now.mono + CHECK_INTERVAL;
             self.saved_term.checks += 1;
-            let addresses = awaited.iter().filter_map(|id| Some(self.saved_term.record_of(*id)?.address));
-            let (local, remote): (Vec<_>, Vec<_>) = addresses.partition(|at| trusts_refusal(&cx.view, *at));
-            for at in local {
-                let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
-                cx.actions.push(Action::CheckPorts(check));
-            }
-            // Closed ports count only on the voter's own machine, whose members may have no saved term.
-            for ip in BTreeSet::from_iter(remote.iter().map(SocketAddr::ip)) {
-                if let Some(to) = pick_neighbor(cx.view.roster, ip, self.saved_term.checks) {
-                    self.report_saved_term(cx, to);
-                }
-            }
-            // Members of 37a6c6ef report their directories only in SAVED_VOTERS.
-            for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
-                self.report_saved_voters(cx, to, true);
-            }
+            self.look_for_saved_voters(cx, &awaited);
         }
         true
     }
 
+    fn look_for_saved_voters(&self, cx: &mut Context<'_>, awaited: &[MemberId]) {
+        let addresses = awaited.iter().filter_map(|id| Some(self.saved_term.record_of(*id)?.address));
+        let addresses = addresses.filter(|at| !at.ip().is_unspecified());
+        let (local, remote): (Vec<_>, Vec<_>) = addresses.partition(|at| trusts_refusal(&cx.view, *at));
+        for at in local {
+            let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
+            cx.actions.push(Action::CheckPorts(check));
+        }
+        // Closed ports count only on the voter's own machine, whose members may have no saved term.
+        for ip in BTreeSet::from_iter(remote.iter().map(SocketAddr::ip)) {
+            if let Some(to) = pick_neighbor(cx.view.roster, ip, self.saved_term.checks) {
+                self.report_saved_term(cx, to);
+            }
+        }
+        // The answers name the processes that have used a directory, and the voters that an operator gave up.
+        for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
+            self.report_saved_voters(cx, to, true);
+        }
+    }
+
+    /// Spreads what the directories prove, because one of them may be retired before the next lock request.
+    pub(super) fn share_saved_term(&mut self, cx: &mut Context<'_>) {
+        self.saved_term.share_at = cx.now.mono + CHECK_INTERVAL;
+        self.saved_term.sharing_rounds_left -= 1;
+        for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
+            self.report_saved_term(cx, to);
+        }
+    }
+
     /// Tells a peer what the directories say, unless this member knows a working group.
     pub fn report_saved_term(&self, cx: &mut Context<'_>, to: MemberId) {
-        let has_news = self.saved_term.newest.is_some() || !self.saved_term.predecessors.is_empty();
-        if has_news && cx.locks.lacks_group_at(cx.at()) {
+        let has_restarted = self.saved_term.newest.is_some() || !self.saved_term.predecessors.is_empty();
+        if has_restarted && cx.locks.lacks_group_at(cx.at()) {
             let report = Box::new(self.saved_term.report(&cx.view, cx.locks));
             let mut others = self.saved_term.voters();
             others.retain(|id| !report.exited.contains(id));
@@ -194,10 +270,58 @@ impl Forming {
 
     pub fn handle_saved_term(&mut self, report: &SavedTerm) {
         let saved = &mut self.saved_term;
-        report.terms.iter().for_each(|terms| saved.adopt(terms));
+        if let Some(terms) = &report.terms {
+            saved.adopt(terms);
+        }
         saved.record_exits(&report.exited);
         let voters = saved.voters();
-        saved.left.extend(report.left.iter().filter(|id| voters.contains(id)));
+        for id in report.left.iter().filter(|id| voters.contains(id)) {
+            if saved.left.insert(*id) {
+                saved.record_news();
+            }
+        }
+    }
+
+    pub fn has_unsaved_voter_notes(&self) -> bool {
+        self.saved_term.has_news
+    }
+
+    /// Appends the row of the voter notes, if they have changed. `machine` identifies this member's machine.
+    pub fn save_voter_notes(
+        &mut self,
+        roster: &Roster,
+        locks: &Locks,
+        machine: Option<u64>,
+        writes: &mut Vec<Write>,
+    ) {
+        let notes = self.voter_notes(roster, locks, machine);
+        self.saved_term.has_news = false;
+        if notes != self.saved_term.written {
+            self.saved_term.written = notes.clone();
+            writes.push(Write::VoterNotes(Box::new(notes)));
+        }
+    }
+
+    fn voter_notes(&self, roster: &Roster, locks: &Locks, machine: Option<u64>) -> VoterNotes {
+        let (saved, own) = (&self.saved_term, locks.voted_terms());
+        // A working group supersedes the saved term, and all that was known about its voters.
+        let newest = saved.newest.iter().chain(&own).max_by_key(|terms| terms.rank());
+        let awaited = newest.filter(|_| locks.lacks_group());
+        let voters = BTreeSet::from_iter(awaited.or(own.as_ref()).into_iter().flat_map(VotedTerms::voters));
+        let has_exited =
+            |id| !roster.is_live(id) && (saved.exited.contains(&id) || locks.counts_as_exited(id));
+        let note = |id: MemberId| {
+            let record = self.record_of_any(roster, id);
+            let is_neighbor = record.as_ref().is_some_and(|r| r.address.ip() == roster.me().address().ip());
+            VoterNote {
+                id,
+                has_exited: awaited.is_some() && has_exited(id),
+                has_left: saved.left.contains(&id),
+                machine: machine.filter(|_| is_neighbor),
+                record,
+            }
+        };
+        VoterNotes { terms: awaited.cloned(), voters: voters.into_iter().map(note).collect() }
     }
 }
 

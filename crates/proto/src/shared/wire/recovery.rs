@@ -51,7 +51,7 @@ pub struct LostProcess {
 }
 
 /// The last name and address of a process. Another process may have taken either since.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProcessRecord {
     pub name: Arc<str>,
     pub address: SocketAddr,

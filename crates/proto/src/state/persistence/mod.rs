@@ -40,7 +40,13 @@ fn saved_address(peer: SocketAddr, me: SocketAddr) -> SocketAddr {
     if peer.ip() == me.ip() { SocketAddr::new(OWN_HOST, peer.port()) } else { peer }
 }
 
-/// The address of a saved peer, for a member that now runs at `me`.
+/// Whether a saved peer had the IP address of the member that saved it.
+pub(crate) fn was_neighbor(peer: &SavedPeer) -> bool {
+    peer.address.ip() == OWN_HOST
+}
+
+/// Where a member that now runs at `me` looks for a saved peer. The directory may have moved to another machine
+/// without that peer, so this address proves nothing about the peer's process.
 pub(crate) fn restored_address(saved: SocketAddr, me: SocketAddr) -> SocketAddr {
     if saved.ip() == OWN_HOST { SocketAddr::new(me.ip(), saved.port()) } else { saved }
 }
@@ -83,6 +89,8 @@ pub struct Persistence {
     /// The births that are on disk or being written.
     births: Option<Births>,
     pub coverage: CoverageSaver,
+    /// Identifies this machine. `None` if that is unknown.
+    pub machine: Option<u64>,
     started: Mono,
     forget_after: Duration,
     members_max: usize,
@@ -98,6 +106,7 @@ impl Persistence {
             members_max: config.limits.members_max,
             history_every: SAVE_SYNC_TIMES_INTERVAL.min(config.tombstone_lifetime / 16),
             history_at: now.mono,
+            machine: config.host_hash,
             ..Persistence::default()
         }
     }

@@ -2,7 +2,7 @@
 
 use hearsay_locks::types::{Ballot, LastVote, SavedVote, Term, VotedTerms};
 use hearsay_proto::member::MemberId;
-use hearsay_proto::saved_rows::VoterList;
+use hearsay_proto::saved_rows::{VoterList, VoterNote, VoterNotes};
 use hearsay_proto::wire::SavedVoter;
 
 use super::crashes::{TestRng, kill};
@@ -235,4 +235,23 @@ fn a_merge_keeps_all_votes_and_ids_and_the_newest_voters_with_their_survivors() 
             assert_eq!(sorted_rows(&mut merged)[2..], expected);
         }
     }
+}
+
+#[test]
+fn a_merge_keeps_the_exits_that_either_store_has_noted() {
+    let notes = |voters: &[(u64, bool)]| {
+        let note = |&(id, has_exited): &(u64, bool)| VoterNote {
+            id: MemberId(id),
+            has_exited,
+            has_left: false,
+            machine: None,
+            record: None,
+        };
+        Write::VoterNotes(Box::new(VoterNotes { terms: None, voters: voters.iter().map(note).collect() }))
+    };
+    let store = |voters| store_on(&disk_with(FORMAT, &[&[own(1), notes(voters)]]));
+    let mut merged = store(&[(1, true), (2, false)]);
+    let mut other = store(&[(1, false), (2, true), (3, false)]);
+    merged.take_over(&mut other, std::time::Duration::from_secs(86_400)).unwrap();
+    assert!(sorted_rows(&mut merged).contains(&notes(&[(1, true), (2, true), (3, false)])));
 }

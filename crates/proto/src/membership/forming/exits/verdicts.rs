@@ -19,6 +19,9 @@ impl Forming {
     /// Handles a new member, or a change of a member's liveness or record.
     pub fn handle_member(&mut self, cx: &mut Context<'_>, id: MemberId) {
         self.objections.record_members(cx.view.roster);
+        if cx.view.roster.is_live(id) {
+            self.saved_term.share_again();
+        }
         self.with_exits(cx, |exits, cx| exits.handle_member(id, cx.roster));
     }
 
