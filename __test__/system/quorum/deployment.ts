@@ -10,6 +10,8 @@ import type { Data, View } from './member.js'
 export interface Setup {
   hosts: number
   storage: boolean
+  /** Whether `locks.bootstrap` is `'manual'`. */
+  isManual?: boolean
 }
 
 export type Worker = MemberProcess & { host: number }
@@ -86,18 +88,24 @@ export class Deployment {
   }
 
   /** Boots these hosts if they are off, and starts their processes together: two on a single host, or else one each. */
-  startHosts(hosts: number[]): Promise<void> {
-    return this.start(this.hosts.length === 1 ? [...hosts, ...hosts] : hosts)
+  async startHosts(hosts: number[]): Promise<void> {
+    await this.start(this.hosts.length === 1 ? [...hosts, ...hosts] : hosts)
   }
 
-  /** Starts one process for each entry of `hosts`. */
-  async start(hosts: number[], clockErrorHours = 0): Promise<void> {
+  /** Starts one process for each entry of `hosts`, and returns the new processes. */
+  async start(hosts: number[], clockErrorHours = 0): Promise<Worker[]> {
     await this.#boot([...new Set(hosts)].filter((host) => !this.#machines.has(host)))
     const started = hosts.map((host) => this.#spawn(host, clockEnv(this.skippedHours + clockErrorHours)))
     this.workers.push(...started)
     // A busy machine loads the processes at different times, so their members start only afterwards.
     await ask(started, 'loaded')
     await Promise.all(started.map((worker) => this.#startMember(worker)))
+    return started
+  }
+
+  /** Runs the operator's command of a manual bootstrap, once all processes have met. */
+  async bootstrapLocks(): Promise<void> {
+    await this.workers[0]?.call('bootstrap', this.workers.length)
   }
 
   async startWithWrongClock(host: number, hours: number): Promise<void> {
@@ -155,6 +163,15 @@ export class Deployment {
     await this.kill(this.workers.filter((worker) => hosts.includes(worker.host)))
   }
 
+  /** Drops all packets between each of these hosts and all other hosts. */
+  disconnect(hosts: number[]): Promise<void> {
+    return ip(hosts.map((host) => `link set ${this.#machines.get(host)} nomaster`))
+  }
+
+  connect(hosts: number[]): Promise<void> {
+    return ip(hosts.map((host) => `link set ${this.#machines.get(host)} master ${this.#name}`))
+  }
+
   async #startMember(worker: Worker): Promise<void> {
     const { activity } = this
     const began = performance.now()
@@ -162,6 +179,7 @@ export class Deployment {
       name: worker.name,
       bind: `0.0.0.0:${PORT}`,
       seeds: this.hosts.map((host) => `${ipOf(host)}:${PORT}`),
+      ...(this.setup.isManual && { locks: { bootstrap: 'manual' } }),
       ...this.#options,
       storage: this.setup.storage ? { path: `/run/${this.#name}-disk-${worker.host}` } : undefined,
     })

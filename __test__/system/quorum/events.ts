@@ -20,15 +20,16 @@ export interface Sequence {
 /** Longer than the time for which a voter is certain that it has not been replaced (L13). */
 const REBOOT_MS = 20_000
 
-export const SETUPS: Setup[] = [1, 2, 3].flatMap((hosts) =>
-  [false, true].map((storage) => ({ hosts, storage })),
-)
+export const SETUPS: Setup[] = [
+  ...[1, 2, 3].flatMap((hosts) => [false, true].map((storage) => ({ hosts, storage }))),
+]
 
 const ONE_HOST = SETUPS.filter(({ hosts }) => hosts === 1)
 const SEVERAL_HOSTS = SETUPS.filter(({ hosts }) => hosts > 1)
+export const THREE_HOSTS: Setup[] = SETUPS.filter(({ hosts }) => hosts === 3)
 
-export const titleOf = ({ hosts, storage }: Setup): string =>
-  `${hosts} ${hosts === 1 ? 'host' : 'hosts'}${storage ? ', `storage`' : ''}`
+export const titleOf = ({ hosts, storage, isManual }: Setup): string =>
+  `${hosts} ${hosts === 1 ? 'host' : 'hosts'}${storage ? ', `storage`' : ''}${isManual ? ', manual' : ''}`
 
 async function stopAndStart(deployment: Deployment): Promise<void> {
   const hosts = deployment.workers.map(({ host }) => host)
@@ -81,6 +82,17 @@ const restartAfterLoss: Event = {
   cause: stopAndStart,
 }
 
+const doubleLoss: Event = {
+  title: 'Two hosts lose power, and one of them boots',
+  async cause(deployment) {
+    const survivor = await deployment.coordinator()
+    const lost = deployment.hosts.filter((host) => host !== survivor.host)
+    await deployment.powerOff(lost)
+    await sleep(REBOOT_MS)
+    await deployment.startHosts(lost.slice(1))
+  },
+}
+
 const scaleDown: Event = {
   title: 'Scale-down to one process',
   async cause(deployment) {
@@ -122,6 +134,7 @@ export const EVENTS: Event[] = [
   rebootOfFixedSize,
   hostLoss,
   restartAfterLoss,
+  doubleLoss,
   scaleDown,
   restartAfterScaleDown,
   fullStop,
@@ -142,5 +155,6 @@ export const SEQUENCES: Sequence[] = [
     events: [rollingRestart, crash, reboot, fullStop, powerFailure, scaleDown, restartAfterScaleDown],
     setups: ONE_HOST,
   },
+  { events: [doubleLoss], setups: THREE_HOSTS },
   { events: [rebootOfFixedSize], setups: SEVERAL_HOSTS, options: ({ hosts }) => ({ deploymentSize: hosts }) },
 ]

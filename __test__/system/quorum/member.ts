@@ -2,6 +2,7 @@
 import type * as Hearsay from '../../../ts/index.js'
 import { answer } from '../../support/calls.mjs'
 import { loadPackage, saveCompiledCode } from '../trials/app/packages.js'
+import { messageOf, type Progress, startWorkload } from './workload.js'
 
 const { Cluster } = loadPackage('hearsay') as typeof Hearsay
 
@@ -26,6 +27,7 @@ const PREFIX = 'plain/'
 
 let cluster: Hearsay.Cluster
 let isSynced = false
+let progress: Progress
 let dataAtReady: Promise<Data | undefined>
 
 const read = (): Data => ({
@@ -35,12 +37,6 @@ const read = (): Data => ({
     .map((key) => key.slice(PREFIX.length))
     .sort(),
 })
-
-/** Returns the message of an error after which the call may be repeated. */
-function messageOf(error: Hearsay.HearsayError): string {
-  if (/^ERR_HEARSAY_(TIMEOUT|NO_QUORUM|LOCK_LOST)$/.test(error.code)) return error.message
-  throw error
-}
 
 answer({
   async start(options: Hearsay.ClusterOptions): Promise<void> {
@@ -75,6 +71,15 @@ answer({
   write(sets: string[], deletes: string[]): void {
     for (const key of sets) cluster.state.set(PREFIX + key, true)
     for (const key of deletes) cluster.state.delete(PREFIX + key)
+    saveCompiledCode()
+  },
+  work(file: string): void {
+    progress = startWorkload(cluster, file)
+  },
+  progress: (): Progress => progress,
+  async bootstrap(members: number): Promise<void> {
+    await cluster.ready({ members, timeoutMs: PATIENCE_MS })
+    await cluster.bootstrapLocks({ timeoutMs: PATIENCE_MS })
     saveCompiledCode()
   },
   flush: (): Promise<void> => cluster.state.flush(),

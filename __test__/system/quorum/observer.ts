@@ -34,6 +34,7 @@ function problemFor(
 ): View['problems'][number] | undefined {
   const codes = [
     'no-lock-quorum',
+    'locks-not-bootstrapped',
     'updates-waiting',
     'awaiting-members',
     ...(faulty ? ['seed-silent', 'clock-off'] : []),
@@ -190,6 +191,10 @@ async function followRemedy(
   if (problem.code === 'updates-waiting') {
     await worker.call('forceLeave', problem.member)
     return 'force-leave'
+  }
+  if (problem.code === 'locks-not-bootstrapped') {
+    await deployment.bootstrapLocks()
+    return 'bootstrap-locks'
   }
   const status = await worker.call<string>('recover')
   check(status === 'recovered', `the recovery is ${status}, although ${problem.message}`)

@@ -1,7 +1,7 @@
 // The rows that only the comparison of two releases runs: the checklist's options, and one faulty server.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Deployment } from './deployment.js'
-import { type Event, ON_SEVERAL_HOSTS, SETUPS, type Sequence } from './events.js'
+import { type Event, ON_SEVERAL_HOSTS, SETUPS, type Sequence, THREE_HOSTS } from './events.js'
 
 /**
  * A lone seed waits 10 s for the others. After the long gap, the first hosts have decided without the last, and
@@ -10,7 +10,6 @@ import { type Event, ON_SEVERAL_HOSTS, SETUPS, type Sequence } from './events.js
 const [BOOT_GAP_MS, SHORT_GAP_MS] = [13_000, 2_000]
 /** A delete may miss writes from just before a long separation, so the members first compare their states. */
 const COMPARE_MS = 8_000
-const THREE_HOSTS = SETUPS.filter(({ hosts }) => hosts === 3)
 
 /** The options of docs/production/checklist.md. Every deployment has names and fixed ports. */
 const withChecklist = ({ events, setups }: Sequence): Sequence => ({

@@ -30,7 +30,11 @@ async function play(deployment: Deployment, started: Promise<void>, events: Even
     cells.push(cell)
     if (typeof previous?.outcome === 'string') continue
     try {
-      if (previous === undefined) await started.then(settle)
+      if (previous === undefined) {
+        await started
+        if (deployment.setup.isManual) await deployment.bootstrapLocks()
+        await settle()
+      }
       steps.length = 0
       await event.cause(deployment, settle, (key) => observer.expectKey(key))
       cell.outcome = withSteps(await observer.observe(), steps)
