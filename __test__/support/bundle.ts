@@ -4,7 +4,6 @@ import { createHash } from 'node:crypto'
 import { copyFileSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { version } from '../../ts/common/version.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 /** One level below the root, like `dist`, because the library finds its addon from there. */
@@ -73,7 +72,6 @@ async function build(entry: string): Promise<string> {
       format: 'esm',
       platform: 'node',
       target: 'node20.19',
-      define: { HEARSAY_VERSION: JSON.stringify(version()) },
     }),
   )
   return file
