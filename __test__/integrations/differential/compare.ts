@@ -31,6 +31,11 @@ export interface Comparison {
   wait?(): number
 }
 
+export function pickerOf(seed: number): Pick {
+  const random = seeded(seed)
+  return (...choices) => choices[Math.floor(random() * choices.length)] as never
+}
+
 /** Draws one to four calls. */
 export const several = (pick: Pick, draw: () => Call): Call[] =>
   Array.from({ length: pick(1, 2, 3, 4) }, draw)
@@ -59,8 +64,7 @@ export async function compare(
 ): Promise<void> {
   const { first, count } = seeds(seedCount)
   for (let seed = first; seed < first + count; seed++) {
-    const random = seeded(seed)
-    const pick: Pick = (...choices) => choices[Math.floor(random() * choices.length)] as never
+    const pick = pickerOf(seed)
     const { options, host, hearsay, drawTick, wait } = await create(pick, seed)
     const history = [`seed ${seed} with ${show(options)}`]
     try {

@@ -33,6 +33,7 @@ async function call(
   else if (name === 'delete') delete session[first]
   else if (name === 'unset') request.session = null
   else if (name === 'touch') session.touch()
+  else if (name === 'yield') for (let turn = 0; turn < 100; turn++) await null
   else if (name === 'maxAge' || name === 'sameSite' || name === 'expires') {
     const value = name === 'expires' && first !== false ? new Date(startedAt + first) : first
     // Before @fastify/session 11.2, `options` could also change the defaults of its server.

@@ -18,6 +18,8 @@ export type Call =
   | ['sameSite', value: 'strict' | 'lax']
   | ['regenerate', keep?: string[]]
   | ['save' | 'reload' | 'touch' | 'destroy' | 'unset']
+  /** Lets the concurrent requests finish first, still without any I/O. */
+  | ['yield']
 
 export interface Visit {
   server: number
@@ -107,6 +109,8 @@ export function drawSteps(pick: Pick, traits: Traits): Step[] {
     const endsSession = rejectsStaleChanges && pick([true, false])
     if (savesUnchanged && !endsSession) return { type: 'request', browser, visit: visit() }
     const change = (): Call[] => [['set', 'cart', pick(VALUES)]]
+    // A renewal can undo a change only if it is stored later.
+    const read = (): Call[] => pick<Call[]>([[], [['yield']], [['yield']]])
     const main = pick([0, 1, 2, 3])
     const first = server()
     const mainCalls = endsSession
@@ -114,7 +118,7 @@ export function drawSteps(pick: Pick, traits: Traits): Step[] {
       : change()
     const visits = [0, 1, 2, 3].map((n) => ({
       server: (first + n) % 3,
-      calls: n === main ? mainCalls : endsSession ? change() : [],
+      calls: n === main ? mainCalls : endsSession ? change() : read(),
     }))
     return { type: 'page', browser, visits, main }
   }
