@@ -35,6 +35,11 @@ export type {
   SeedCensus,
   SimulationSettings,
   StartOptions,
+  TapMessage,
+  TapNode,
+  TapPacket,
+  TapRange,
+  TapRumor,
 } from '../native/hearsay.cjs'
 
 let loadedAddon: typeof Binding | undefined

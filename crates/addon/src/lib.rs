@@ -29,6 +29,7 @@ mod registry;
 mod simulate;
 mod snapshots;
 mod storage;
+mod tap;
 mod text;
 mod tools;
 mod updates;

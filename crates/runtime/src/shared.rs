@@ -16,6 +16,7 @@ use crate::metrics::Counters;
 use crate::net::diagnostics::SocketDiagnostics;
 use crate::net::faults::Faults;
 use crate::net::limits::Limits;
+use crate::net::tap::Tap;
 use crate::net::unauthenticated::Unauthenticated;
 use crate::os::process::Process;
 use crate::os::sleep::suspended_time;
@@ -68,6 +69,7 @@ pub(crate) struct Shared {
     /// The latest DNS results for the seeds.
     pub(crate) resolved: watch::Sender<Vec<Seed>>,
     pub(crate) faults: Faults,
+    pub(crate) tap: Tap,
     pub(crate) sealer: Sealer,
     pub(crate) counters: Counters,
     pub(crate) diagnostics: SocketDiagnostics,
@@ -140,6 +142,7 @@ impl Shared {
             seed_lookup_due: Notify::new(),
             resolved: watch::Sender::new(Vec::new()),
             faults: Faults::default(),
+            tap: Tap::default(),
             sealer: parts.sealer,
             counters: Counters::default(),
             diagnostics: SocketDiagnostics::default(),

@@ -41,6 +41,7 @@ mod records;
 mod retention;
 mod snapshot;
 mod staleness;
+mod tap;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -101,6 +102,7 @@ pub use liveness_connections::ConnectionPeer;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;
+pub use tap::{MessageDetail, MessageSummary, PacketSummary};
 pub use voters::{QuorumRisk, Voter};
 
 /// Name, address and tags of a new member.

@@ -40,7 +40,11 @@ type Received = io::Result<(usize, SocketAddr)>;
 
 impl Driver {
     pub(super) fn transmit(&mut self, to: SocketAddr, plain: &[u8]) {
-        match self.shared.faults.datagram(Direction::Out, to) {
+        let action = self.shared.faults.datagram(Direction::Out, to);
+        if self.shared.tap.is_on() {
+            self.shared.tap.record_datagram(to, action, plain, self.shared.sealer.overhead());
+        }
+        match action {
             FaultAction::Pass => self.send(to, plain),
             FaultAction::Drop => self.shared.counters.dropped_fault.one(),
             FaultAction::Delay(by) => self.delay(by, true, to, plain),

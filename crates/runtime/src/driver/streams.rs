@@ -67,6 +67,9 @@ impl Driver {
                 self.turn(|gossip, now| gossip.handle_stream_accepted(now, stream, from));
             }
             StreamEvent::Frame(stream, plain) if self.streams.contains_key(&stream) => {
+                if self.shared.tap.is_on() {
+                    self.shared.tap.record_frame(&plain, self.shared.sealer.frame_overhead());
+                }
                 self.turn(|gossip, now| gossip.handle_frame(now, stream, &plain));
             }
             StreamEvent::Writable(stream) if self.streams.contains_key(&stream) => {

@@ -3,8 +3,8 @@ use std::sync::atomic::AtomicBool;
 use hearsay_proto::Config;
 
 use super::*;
-use crate::Handle;
 use crate::listener::NoopListener;
+use crate::{Handle, TapPoint};
 
 fn driver(name: &str) -> Driver {
     let sockets = crate::net::socket::bind(([127, 0, 0, 1], 0).into()).unwrap();
@@ -58,6 +58,33 @@ async fn a_busy_member_wakes_for_datagrams_only_while_it_expects_callers() {
     driver.records_per_second = 0.0;
     driver.update_polling(start + CALLERS_EXPECTED_FOR, true);
     assert_eq!((driver.is_socket_unwatched, driver.poll_at), (false, None));
+}
+
+#[tokio::test]
+async fn the_tap_records_each_datagram_with_its_size_and_fate_once_it_is_on() {
+    let (mut driver, receiver) = (driver("m"), std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
+    let (to, delay, plain) = (receiver.local_addr().unwrap(), Duration::from_secs(60), [1; 20]);
+    driver.transmit(to, &plain);
+    assert!(driver.shared.tap.drain().packets.is_empty());
+
+    driver.shared.tap.start();
+    driver.transmit(to, &plain);
+    driver.shared.faults.delay(delay, Duration::ZERO);
+    driver.transmit(to, &plain);
+    driver.shared.faults.isolate();
+    driver.transmit(to, &plain);
+    while !driver.send_queue.is_empty() {
+        tokio::task::yield_now().await;
+        driver.flush_send_queue();
+    }
+    let bytes = receiver.recv(&mut [0; 100]).unwrap();
+    let tapped: Vec<_> = driver.shared.tap.drain().packets.iter().map(|p| (p.point, p.bytes)).collect();
+    let points = [
+        TapPoint::Sent { to, delay: Duration::ZERO },
+        TapPoint::Sent { to, delay },
+        TapPoint::Dropped { to },
+    ];
+    assert_eq!(tapped, points.map(|point| (point, bytes)));
 }
 
 /// Runs a member that counts as busy while `is_busy` is set. A loaded machine cannot sustain a real rate.

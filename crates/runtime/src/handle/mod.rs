@@ -19,6 +19,7 @@ use crate::messages::Messages;
 use crate::metrics::Metrics;
 use crate::net::faults::Faults;
 use crate::net::resolve::check_seeds;
+use crate::net::tap::Tap;
 use crate::shared::{Phase, SeedNames, Shared, wall_now};
 use crate::sync::lock::lock;
 
@@ -238,6 +239,11 @@ impl Handle {
     /// The faults that are injected into the traffic of this member.
     pub fn faults(&self) -> &Faults {
         &self.shared.faults
+    }
+
+    /// The recorder of this member's packets, which only the playground turns on.
+    pub fn tap(&self) -> &Tap {
+        &self.shared.tap
     }
 
     /// The bound address, UDP and TCP.

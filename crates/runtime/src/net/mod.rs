@@ -8,6 +8,7 @@ pub(crate) mod outage;
 pub(crate) mod resolve;
 pub(crate) mod socket;
 pub(crate) mod socket_errors;
+pub(crate) mod tap;
 pub(crate) mod unauthenticated;
 #[cfg(windows)]
 mod winsock;

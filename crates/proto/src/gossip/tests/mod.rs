@@ -21,6 +21,7 @@ mod repair;
 mod rewritten;
 mod small_store;
 mod starts;
+mod tap;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -547,6 +547,11 @@ impl Rumors {
         self.hot.has_entries()
     }
 
+    /// Whether the version `id` of this key is still being gossiped.
+    pub fn is_entry_hot(&self, key: &[u8], id: RumorId) -> bool {
+        self.hot.carries(Subject::Entry(key), id)
+    }
+
     /// The number of rumors being gossiped, including local writes that have not been sent yet.
     pub fn hot(&self) -> usize {
         self.hot.len()
