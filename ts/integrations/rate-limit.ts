@@ -134,6 +134,11 @@ export interface FastifyLimiter {
   routeInfo?: { method?: string | string[]; url?: string } | undefined
 }
 
+function overLimitPolicyOf({ continueExceeding, exponentialBackoff }: FastifyLimiter): OverLimitPolicy {
+  if (continueExceeding) return 'renew'
+  return exponentialBackoff ? 'double' : 'nothing'
+}
+
 /** The store interface of `@fastify/rate-limit`. */
 export interface FastifyStore {
   /** Counts a hit. */
@@ -175,10 +180,10 @@ export function fastifyStore(
     readonly #prefix: string
 
     constructor(limiter: FastifyLimiter, own = prefix) {
-      const { continueExceeding, exponentialBackoff, timeWindow } = limiter
+      const { timeWindow } = limiter
       // The plugin turns a text that it cannot parse into `undefined`, and then fails on every request.
       if ('timeWindow' in limiter && typeof timeWindow !== 'function') windowMsOf(timeWindow, 'timeWindow')
-      this.#over = continueExceeding ? 'renew' : exponentialBackoff ? 'double' : 'nothing'
+      this.#over = overLimitPolicyOf(limiter)
       this.#prefix = own
     }
 

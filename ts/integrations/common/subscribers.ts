@@ -56,7 +56,9 @@ export class Subscribers {
   }
 
   #deliver(...delivery: [handlers: Handler[], payload: unknown]): void {
-    if (this.#deliveries.push(delivery) > 1) return
+    const isNested = this.#deliveries.length > 0
+    this.#deliveries.push(delivery)
+    if (isNested) return
     for (const [handlers, payload] of this.#deliveries) {
       for (const handler of handlers) {
         try {

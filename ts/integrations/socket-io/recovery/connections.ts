@@ -88,9 +88,9 @@ export class Connections {
   /** Counts an announced restore. Returns the ID of a socket whose version a second server has restored too. */
   countAnnouncement(pid: string, version: string): string | undefined {
     const connection = this.#byId.get(this.#byPid.get(pid)?.id ?? '')
-    return connection?.version === version && ++connection.announcements > 1
-      ? connection.socket.id
-      : undefined
+    if (connection?.version !== version) return undefined
+    connection.announcements++
+    return connection.announcements > 1 ? connection.socket.id : undefined
   }
 
   /** Closes the recovered clients that lack a sender's packets up to `number`, so that they recover again. */

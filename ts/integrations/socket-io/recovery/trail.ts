@@ -62,7 +62,13 @@ export class Trail {
   /** Records a packet, once even if the client is in several of its rooms. */
   add(position: number): void {
     const positions = this.#positions
-    if (positions[positions.length - 1] === position || positions.push(position) <= 2 * TRAIL_LENGTH) return
+    if (positions[positions.length - 1] === position) return
+    positions.push(position)
+    if (positions.length > 2 * TRAIL_LENGTH) this.#trim()
+  }
+
+  #trim(): void {
+    const positions = this.#positions
     const count = positions.length - TRAIL_LENGTH
     // A long replay stays until some packets have followed it, because the client may lose all of it.
     if ((positions[count] as number) < this.#connectedAt) return
