@@ -3,6 +3,7 @@
 const { appendFileSync } = require('node:fs')
 const { fileURLToPath } = require('node:url')
 const { childCpuSeconds } = require('./cpu-time.cjs')
+const { blocksItself, randomRunMs, randomStallMs } = require('./stall-times.cjs')
 
 const { meta } = /** @type {import('ava').TestFn} */ (/** @type {unknown} */ (require('ava')))
 
@@ -14,4 +15,14 @@ if (records !== undefined) {
     const time = { name: fileURLToPath(meta.file), seconds: process.uptime(), cpuSeconds }
     appendFileSync(records, `${JSON.stringify({ time })}\n`)
   })
+}
+
+// Under stalls.mjs, some test processes stall themselves.
+if (process.env.HEARSAY_TEST_STALLS !== undefined && blocksItself(process.pid)) {
+  const { setTimeout } = globalThis
+  const block = () => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, randomStallMs())
+    setTimeout(block, randomRunMs()).unref()
+  }
+  setTimeout(block, randomRunMs()).unref()
 }
