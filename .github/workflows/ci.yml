@@ -128,7 +128,7 @@ jobs:
       - run: npm ci
       - run: node scripts/build/compile.mjs
       - name: Tests, the packed package among them
-        run: npx ava --config=scripts/test/ava-compiled.config.mjs
+        run: node scripts/test/every-file.mjs
       - name: Packed, installed and run
         run: node __test__/package/packed.mjs
 
@@ -159,7 +159,7 @@ jobs:
           IMAGE: node:${{ matrix.node }}-alpine
         run: >
           docker run --rm -v "$PWD:/work" -w /work "$IMAGE" sh -c
-          "apk add --no-cache git && npm ci && node scripts/build/compile.mjs && npx ava '__test__/**' '!__test__/package/licences.spec.ts' '!__test__/package/release.spec.ts' && node __test__/package/packed.mjs"
+          "apk add --no-cache git && npm ci && node scripts/build/compile.mjs && node scripts/test/every-file.mjs __test__/package/licences.spec.ts __test__/package/release.spec.ts && node __test__/package/packed.mjs"
 
   deployed:
     name: integrations as deployed
