@@ -1,5 +1,6 @@
 import type { Finding } from './addon/reader.js'
 import type { CacheMetrics } from './common/cache-metrics.js'
+import type { Clock } from './common/clock.js'
 import { callAddon, HearsayError } from './common/errors.js'
 import { Fallbacks } from './common/fallbacks.js'
 import type { Log } from './common/log.js'
@@ -55,6 +56,8 @@ export interface ClusterInternals {
 
   /** The open caches, by name. */
   readonly caches: Map<string, AttachedCache>
+  /** Replaces the clock of new caches, in tests. */
+  cacheClock?: Clock
   /** Callbacks that `leave` awaits before the member leaves. */
   readonly handOvers: HandOver[]
   readonly schedulers: JobScheduler[]

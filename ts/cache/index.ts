@@ -12,6 +12,7 @@ import { ZERO_COPY_CODEC } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 import { nameOf } from '../common/hashed-names.js'
 import type { FromJson } from '../common/json.js'
+import { internalsOf } from '../internals.js'
 import { ClusterCache } from './cache.js'
 import { checkName } from './check.js'
 import type { Cache, CacheCluster, CacheOptions, Load } from './types.js'
@@ -89,7 +90,8 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
     codec: ZERO_COPY_CODEC,
   })
   const opened = attachedCaches(cluster).find((part) => part.name === name)
-  if (opened === undefined) return new ClusterCache(name, cluster, space, new Clock(), options)
+  if (opened === undefined)
+    return new ClusterCache(name, cluster, space, internalsOf(cluster).cacheClock ?? new Clock(), options)
   const text = `the cache '${name}' is already open in this process`
   if (!(opened instanceof ClusterCache)) throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
   const isOtherCopy = Object.getPrototypeOf(opened) !== ClusterCache.prototype

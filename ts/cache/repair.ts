@@ -84,7 +84,7 @@ export class Repair {
 
   /** How long after a partition has healed some peers may still lack the other side's deletes. */
   get healingMs(): number {
-    return this.#peers.roundTrips.timeoutMs(RESEND_DELAY_MS)
+    return this.#peers.roundTrips.delayMs(RESEND_DELAY_MS)
   }
 
   /** Called when a reconnected member has reported all deletes from its side of the partition. */

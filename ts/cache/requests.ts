@@ -142,7 +142,7 @@ export class PeerRequests {
   }
 
   pauseBeforeLookup(totalLanMs: number): Promise<void> {
-    return this.#clock.pause(this.#peers.roundTrips.timeoutMs(totalLanMs) / MEMBER_LOOKUPS_MAX)
+    return this.#clock.pause(this.#peers.roundTrips.delayMs(totalLanMs) / MEMBER_LOOKUPS_MAX)
   }
 
   tryNotify(name: string, run: string, request: CacheRequest): Promise<Reply | undefined> {

@@ -26,7 +26,12 @@ export class RoundTrips {
    * Returns a timeout in whole milliseconds. `lanMs` is the timeout on a LAN, where it only covers the peer's
    * own work. The time on the network is added to it.
    */
-  timeoutMs(lanMs: number, { member, trips = 1 }: Exchange = {}): number {
+  timeoutMs(lanMs: number, exchange?: Exchange): number {
+    return this.delayMs(lanMs, exchange)
+  }
+
+  /** Like `timeoutMs`, for a wait that passes even if all peers answer. Tests extend only the timeouts. */
+  delayMs(lanMs: number, { member, trips = 1 }: Exchange = {}): number {
     return lanMs + Math.ceil((trips + TCP_TRIPS) * JITTER_FACTOR * this.#measure(member))
   }
 }

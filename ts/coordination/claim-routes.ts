@@ -123,7 +123,7 @@ export class ClaimRoutes {
       if (!isSettled) this.#reroute(member, relay)
       settle(true)
     }
-    const timer = after(this.#host.roundTrips.timeoutMs(REROUTE_DELAY_MS, { member }), () => {
+    const timer = after(this.#host.roundTrips.delayMs(REROUTE_DELAY_MS, { member }), () => {
       for (const relay of [undefined, ...this.#pickRandomRelays(member)]) {
         if (relay !== current) tryRoute(relay).catch(() => {})
       }

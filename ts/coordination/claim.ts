@@ -269,7 +269,7 @@ export class Claims {
       const backoff = new Backoff(RETRY_DELAY_MS, RETRY_DELAY_MAX_MS)
       // How long the voters reserve the key for an attempt. It must outlast the decision, even if the claim's
       // TTL is shorter.
-      let holdMs = Math.max(ttlMs, host.roundTrips.timeoutMs(GRANT_CHECK_DELAY_MS))
+      let holdMs = Math.max(ttlMs, host.roundTrips.delayMs(GRANT_CHECK_DELAY_MS))
       for (let attempt = 1; ; attempt++) {
         const held = host.read(key)
         if ((held !== undefined && parseAttemptId(held).call !== call) || host.size() < minMembers)
@@ -502,7 +502,7 @@ export class Claims {
       const hasCrashed = fate === 'dead' && before.leftAt === undefined
       if (before.isLost || (before.ttlMs !== undefined && hasCrashed)) return 'no'
       if (before.ttlMs !== undefined && !this.#isAbandoned(before)) return 'later'
-      const voteTtlMs = host.roundTrips.timeoutMs(VOTE_TTL_MS)
+      const voteTtlMs = host.roundTrips.delayMs(VOTE_TTL_MS)
       const isOpen = host.now() - before.votedAt < voteTtlMs || this.#votersByAttempt.has(before.id)
       if (before.ttlMs === undefined && fate === undefined && isOpen) return 'later'
     }
@@ -548,7 +548,7 @@ export class Claims {
   #isAbandoned(vote: Vote): boolean {
     const host = this.#host
     const leftAt = this.#claimantLeftAt(vote)
-    return leftAt !== undefined && host.now() - leftAt >= host.roundTrips.timeoutMs(BACKUP_TIMEOUT_MS)
+    return leftAt !== undefined && host.now() - leftAt >= host.roundTrips.delayMs(BACKUP_TIMEOUT_MS)
   }
 
   #claimantLeftAt(vote: Vote): number | undefined {

@@ -212,7 +212,7 @@ export class LoadBalancer {
           } else {
             const [least, most] = ABSENT_BACKOFF_MS
             // The backoff must outlast the attempts at other members, or the request would return here first.
-            const backoffMs = this.#host.roundTrips.timeoutMs(least) + this.#host.random() * (most - least)
+            const backoffMs = this.#host.roundTrips.delayMs(least) + this.#host.random() * (most - least)
             member.availableAt = performance.now() + backoffMs
           }
         } finally {

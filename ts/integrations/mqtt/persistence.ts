@@ -404,7 +404,7 @@ export class HearsayPersistence {
 
   #scheduleRedelivery(key: string): void {
     if (this.#connectedClient(key) === undefined) return
-    this.#redeliverAt.set(key, performance.now() + roundTripsOf(this.#cluster).timeoutMs(REDELIVERY_DELAY_MS))
+    this.#redeliverAt.set(key, performance.now() + roundTripsOf(this.#cluster).delayMs(REDELIVERY_DELAY_MS))
     this.#redeliveryTimer ??= setInterval(
       () => attempt(() => this.#redeliverOverdue()),
       REDELIVERY_INTERVAL_MS,

@@ -68,7 +68,7 @@ export class RoomTopics {
   /** Sends these rooms' packets to all servers for `JOIN_GRACE_MS`. Call it for each `socketsJoin`. */
   startJoinGrace(rooms: readonly unknown[], roundTrips: RoundTrips): void {
     const now = performance.now()
-    const graceMs = roundTrips.timeoutMs(JOIN_GRACE_MS)
+    const graceMs = roundTrips.delayMs(JOIN_GRACE_MS)
     this.#joiningRooms.deleteWhile((until) => until <= now)
     for (const room of rooms) this.#joiningRooms.set(String(room), now + graceMs)
   }

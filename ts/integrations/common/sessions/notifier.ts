@@ -83,7 +83,7 @@ export class ChangeNotifier {
     const hasFewPeers = peerCount <= FEW_PEERS_MAX
     const hasHeadStart = !hasFewPeers || this.#overtakenCount === 0
     const lanMs = hasFewPeers ? HEAD_START_MS.fewPeers : HEAD_START_MS.manyPeers
-    const headStartMs = Math.min(waitMs, roundTrips.timeoutMs(lanMs))
+    const headStartMs = Math.min(waitMs, roundTrips.delayMs(lanMs))
     const confirmed = deferred<Outcome>()
     let polling: AbortController | undefined
     let isCancelled = false
