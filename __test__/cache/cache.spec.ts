@@ -1,7 +1,6 @@
-import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import test, { type ExecutionContext } from 'ava'
+import test from 'ava'
 import { createCache } from 'cache-manager'
 import { Keyv } from 'keyv'
 import { Keyv as Keyv6 } from 'keyv6'
@@ -19,7 +18,6 @@ import { Lists } from '../../ts/cache/lists.js'
 import { Memory } from '../../ts/cache/memory.js'
 import { Owner } from '../../ts/cache/owner.js'
 import { Peers } from '../../ts/cache/peers.js'
-import { RESET_THRESHOLD_MS } from '../../ts/cache/skipped.js'
 import { parts, readRequest, type Stamp, toBytes } from '../../ts/cache/wire.js'
 import { attach } from '../../ts/common/attached.js'
 import { Clock } from '../../ts/common/clock.js'
@@ -28,11 +26,9 @@ import { monotonicEpochMs } from '../../ts/common/timers.js'
 import { type Cluster, HashRing } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
-
-// These tests are serial: on a busy event loop, members declare each other dead and reload their values.
 
 /** Opens a cache on each member and waits for the handshakes, after which concurrent calls share one load. */
 async function open<V>(
@@ -53,7 +49,7 @@ async function settled<V>(caches: Cache<V>[]): Promise<Cache<V>[]> {
 test.serial(
   'a value is loaded once per cluster, served from memory, and removed everywhere by a delete',
   async (t) => {
-    await using tc = await createTestCluster(4)
+    await using tc = await createSteadyCluster(4)
     let [loads, version] = [0, 1]
     const waiting = (): number => caches.reduce((sum, one) => sum + one.metrics().waits, 0)
     const caches: Cache<{ id: string; version: number }>[] = await open(
@@ -90,7 +86,7 @@ test.serial(
 )
 
 test.serial('get() returns a copy, and caches null but not undefined', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   let loads = 0
   const [a, b] = (await open<unknown>(tc.clusters, 'values', (key) => {
     loads++
@@ -108,7 +104,7 @@ test.serial('get() returns a copy, and caches null but not undefined', async (t)
 })
 
 test.serial('a load error rejects all waiting calls with its cause, and is not cached', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   let isDown = true
   const waiting = (): number => caches.reduce((sum, one) => sum + one.metrics().waits, 0)
   const caches: Cache<string>[] = await open(tc.clusters, 'errors', async (key: string) => {
@@ -127,7 +123,7 @@ test.serial('a load error rejects all waiting calls with its cause, and is not c
 test.serial(
   'a load rejects if it reads its own key, returns an unencodable value or times out',
   async (t) => {
-    await using tc = await createTestCluster(1)
+    await using tc = await createSteadyCluster(1)
     const [only] = tc.clusters as [Cluster]
     const itself: Cache<unknown> = cache(only, 'itself', { load: (key) => itself.get(key) })
     await t.throwsAsync(itself.get('x'), { code: 'ERR_HEARSAY_LOAD' })
@@ -150,7 +146,7 @@ test.serial(
 )
 
 test.serial('an async resource created by a load may read the same key after that load ends', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [only] = tc.clusters as [Cluster]
   let later: Promise<unknown> | undefined
   let isLoadingOther = false
@@ -180,7 +176,7 @@ test.serial('an async resource created by a load may read the same key after tha
 })
 
 test.serial('a load may set its own TTL, and its signal aborts only on timeout', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const signals = new Map<string, AbortSignal>()
   const lifetimes: Record<string, number> = {
     ended: -5,
@@ -208,7 +204,7 @@ test.serial('a load may set its own TTL, and its signal aborts only on timeout',
 })
 
 test.serial('a value too large for a message is loaded once per process', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   let loads = 0
   const caches = await open(tc.clusters, 'large', () => {
     loads++
@@ -219,7 +215,7 @@ test.serial('a value too large for a message is loaded once per process', async 
 })
 
 test.serial('get() returns a stale value immediately while one process reloads it', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   let version = 0
   const times = { ttlMs: 50, staleMs: 60_000 }
   const caches = await open(tc.clusters, 'stale', async () => ++version, times)
@@ -231,7 +227,7 @@ test.serial('get() returns a stale value immediately while one process reloads i
 })
 
 test.serial('a load may read the stale value that it refreshes', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   let loads = 0
   const load = async (key: string): Promise<number> => (loads++ === 0 ? 1 : (await counts.get(key)) + 1)
   const [counts] = (await open(tc.clusters, 'counts', load, { ttlMs: 1, staleMs: 60_000 })) as [Cache<number>]
@@ -241,7 +237,7 @@ test.serial('a load may read the stale value that it refreshes', async (t) => {
 })
 
 test.serial('opening many caches causes no listener leak warning', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const before = cluster.getMaxListeners()
   const caches = Array.from({ length: 20 }, (_, i) => cache(cluster, `cache ${i}`))
@@ -251,7 +247,7 @@ test.serial('opening many caches causes no listener leak warning', async (t) => 
 })
 
 test.serial('a second leave() does not interrupt the handover', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   await cluster.ready()
   let end = (): void => {}
@@ -286,7 +282,7 @@ test.serial('the Next.js handler retries a failed cluster start on the next requ
 })
 
 test.serial('the Next.js and Keyv adapters accept keys and tags of any length', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const [pages] = (await settled([cache(cluster, 'pages')])) as [Cache<unknown>]
   const handler = nextUseCacheHandler(async () => ({ cluster, pages }))
@@ -309,7 +305,7 @@ test.serial('the Next.js and Keyv adapters accept keys and tags of any length', 
 })
 
 test.serial('leave() hands the cached values over to the remaining members', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   let loads = 0
   const caches = await open(
     tc.clusters,
@@ -329,7 +325,7 @@ test.serial('leave() hands the cached values over to the remaining members', asy
 })
 
 test.serial('leave() hands over values that were written just after a delete', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   let loads = 0
   const load = (): string => `loaded ${++loads}`
   const [a, b, c] = (await open<string>(tc.clusters, 'late', load, { near: 0 })) as [
@@ -349,7 +345,7 @@ test.serial('leave() hands over values that were written just after a delete', a
 })
 
 test.serial('each joining member receives the values of the keys that it owns', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [first] = await settled(tc.clusters.map((one) => cache<string>(one, 'moved')))
   const keys = Array.from({ length: 100 }, (_, i) => `k${i}`)
   for (const key of keys) await first?.set(key, `set ${key}`)
@@ -443,7 +439,7 @@ test.serial('messages with many small values and tags stay within the payload li
 })
 
 test.serial('get() with a load function does not share a request with a get() without one', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const caches = await settled(tc.clusters.map((cluster) => cache<number>(cluster, 'mixed')))
   for (const one of caches) {
     const key = `of ${caches.indexOf(one)}`
@@ -458,7 +454,7 @@ test.serial('get() with a load function does not share a request with a get() wi
 })
 
 test.serial('a closed cache stores nothing and rejects writes', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   let version = 1
   const [a, b] = (await open(tc.clusters, 'closed', () => version)) as [Cache<number>, Cache<number>]
   t.is(await a.get('x'), 1)
@@ -503,7 +499,7 @@ test.serial('a delete waits if the handshakes restart', async (t) => {
 })
 
 test.serial('members that have not opened the cache own no keys', async (t) => {
-  await using tc = await createPatientCluster(4)
+  await using tc = await createSteadyCluster(4)
   let loads = 0
   const [a, b] = (await open(tc.clusters.slice(0, 2), 'some', () => ++loads)) as [
     Cache<number>,
@@ -518,7 +514,7 @@ test.serial('members that have not opened the cache own no keys', async (t) => {
 })
 
 test.serial('values with wide characters and many tags stay within maxBytes', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const maxBytes = 200_000
   const load: Load<string> = (key, loading) => {
     for (let i = 0; i < 20; i++) loading.tags.push(`${key} ${i}`)
@@ -534,7 +530,7 @@ test.serial('values with wide characters and many tags stay within maxBytes', as
 })
 
 test.serial('invalid options, keys, values and tags are rejected with a specific error', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [only] = tc.clusters as [Cluster]
   const one = cache(only, 'checks')
   t.is(cache(only, 'checks'), one, 'two modules may open the same cache')
@@ -572,7 +568,7 @@ test.serial('invalid options, keys, values and tags are rejected with a specific
 })
 
 test.serial('caches with names of 32 multibyte characters are shared and kept apart', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [name, other] = ['東'.repeat(32), `${'東'.repeat(31)}西`]
   const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, name)))) as [
     Cache<unknown>,
@@ -584,25 +580,8 @@ test.serial('caches with names of 32 multibyte characters are shared and kept ap
   t.is(await c.get('x'), undefined)
 })
 
-/**
- * Repeats a failed test, at most twice, if this process stalled for so long that its caches had to drop their
- * values. Tests that move megabytes can stall like that on a busy machine.
- */
-const repeatAfterStall = test.macro(async (t, body: (t: ExecutionContext) => Promise<void>) => {
-  for (let repeats = 0; ; repeats++) {
-    const delays = monitorEventLoopDelay()
-    delays.enable()
-    const result = await t.try(body)
-    delays.disable()
-    // A cache measures from its last tick, up to 250 ms before the stall.
-    const hasStalled = delays.max / 1e6 > RESET_THRESHOLD_MS - 250
-    if (result.passed || !hasStalled || repeats === 2) return result.commit()
-    result.discard()
-  }
-})
-
-test.serial('entries() lists the values of all members', repeatAfterStall, async (t) => {
-  await using tc = await createPatientCluster(3)
+test.serial('entries() lists the values of all members', async (t) => {
+  await using tc = await createSteadyCluster(3)
   const caches = await settled(tc.clusters.map((cluster) => cache(cluster, 'list')))
   // Each member needs several messages to list its share.
   const keys = Array.from({ length: 300 }, (_, i) => `${i % 3 === 0 ? 'a' : 'b'}/${i}`)
@@ -625,9 +604,8 @@ test.serial('entries() lists the values of all members', repeatAfterStall, async
 
 test.serial(
   'a value of up to 1 MB is cached and listed in any script, and set() rejects a larger one',
-  repeatAfterStall,
   async (t) => {
-    await using tc = await createPatientCluster(2)
+    await using tc = await createSteadyCluster(2)
     const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'long')))) as [
       Cache<string>,
       Cache<string>,
@@ -658,7 +636,7 @@ test.serial(
 )
 
 test.serial('a process reads its own writes before its peers acknowledge them', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'own')))) as [
     Cache<unknown>,
     Cache<unknown>,
@@ -681,7 +659,7 @@ test.serial('a process reads its own writes before its peers acknowledge them', 
 })
 
 test.serial('keyv 6: a key prefixed with the namespace is distinct from the bare key', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [users] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'users')))) as [Cache<unknown>]
   const keyv = new Keyv6({ store: new KeyvStore(users), namespace: 'users' })
   await keyv.set('1', 'one')
@@ -694,7 +672,7 @@ for (const [version, Store] of [
   ['6', Keyv6],
 ] as const) {
   test.serial(`keyv ${version} works with KeyvStore`, async (t) => {
-    await using tc = await createTestCluster(2)
+    await using tc = await createSteadyCluster(2)
     const caches = await settled(tc.clusters.map((cluster) => cache(cluster, 'keyv')))
     const [a, b] = caches.map(
       (one) => new (Store as typeof Keyv)({ store: new KeyvStore(one), namespace: 'app' }),
@@ -726,7 +704,7 @@ for (const [version, Store] of [
 test.serial(
   'a KeyvStore rejects a second namespace, because keyv does not identify the calling instance',
   async (t) => {
-    await using tc = await createTestCluster(1)
+    await using tc = await createSteadyCluster(1)
     const [pages] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'pages')))) as [Cache<unknown>]
     for (const Store of [Keyv, Keyv6 as unknown as typeof Keyv]) {
       const store = new KeyvStore(pages)
@@ -749,7 +727,7 @@ test.serial(
 )
 
 test.serial('deleteMany() returns the result type that each keyv version expects', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [one] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'many')))) as [Cache<unknown>]
   for (const [Store, expected] of [
     [Keyv, true],
@@ -762,7 +740,7 @@ test.serial('deleteMany() returns the result type that each keyv version expects
 })
 
 test.serial("a 'use cache' entry expires with its tag even if the writer's clock was ahead", async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const ahead = 60_000
   // Simulate a second instance with a clock that is ahead.
@@ -805,7 +783,7 @@ test.serial(
 )
 
 test.serial('cache-manager works with KeyvStore', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const caches = await settled(tc.clusters.map((cluster) => cache(cluster, 'manager')))
   const [a, b] = caches.map((one) => createCache({ stores: [new Keyv({ store: new KeyvStore(one) })] })) as [
     ReturnType<typeof createCache>,
@@ -829,7 +807,7 @@ test('a pending cache call keeps the process alive, but background timers do not
 test.serial(
   'deletePrefix() removes matching values, copies and running loads everywhere, and nothing else',
   async (t) => {
-    await using tc = await createTestCluster(3, { profile: 'lan' })
+    await using tc = await createSteadyCluster(3, { profile: 'lan' })
     const caches = await settled(tc.clusters.map((cluster) => cache<string>(cluster, 'prefixes')))
     const [a, b] = caches as [Cache<string>, Cache<string>]
     const keys = ['a:', 'a:1', 'a:2', 'a:3', 'bb*1', 'a', 'ab:1', 'bb1', 'xa:1']
@@ -878,7 +856,7 @@ test.serial('a deleted prefix is logged for returning members, and is never read
 })
 
 test.serial('a timeout moves the keys of only one cache, until the owner announces itself', async (t) => {
-  const members = await createPatientCluster(2)
+  const members = await createSteadyCluster(2)
   t.teardown(() => members.stopAll())
   const [cluster, { self: owner }] = members.clusters as [Cluster, Cluster]
   const peersOf = (name: string) => {

@@ -1,14 +1,14 @@
 import test from 'ava'
 import { cache } from '../../ts/cache/index.js'
 import { Roster } from '../../ts/cache/roster.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const namesOf = (count: number, length: number): string[] =>
   Array.from({ length: count }, (_, i) => String(i).padStart(length, 'm'))
 
 test('opening a cache does not connect the members, even if their names exceed a datagram', async (t) => {
-  await using tc = await createPatientCluster(1, { limits: { datagramBytesMax: 1_200 } })
+  await using tc = await createSteadyCluster(1, { limits: { datagramBytesMax: 1_200 } })
   for (const name of namesOf(13, 120)) await tc.add({ name })
   const { clusters } = tc
   for (const cluster of clusters) await cluster.ready({ members: clusters.length, timeoutMs: 60_000 })

@@ -1,7 +1,7 @@
 import test from 'ava'
 import { cache } from '../../ts/cache/index.js'
-import { Cluster } from '../../ts/index.js'
 import { type Host, World } from '../simulation/cache-model.js'
+import { startSteadyMember } from '../support/steady.js'
 
 const KEYS = Array.from({ length: 20 }, (_, n) => `k${n}`)
 
@@ -63,8 +63,8 @@ for (const event of ['memberJoined', 'memberRevived']) {
 }
 
 test('deletes reread the member list only when it changes, and reach a new member before any event', async (t) => {
-  await using deleter = await Cluster.start()
-  await using reader = await Cluster.start()
+  await using deleter = await startSteadyMember()
+  await using reader = await startSteadyMember()
   for (const cluster of [deleter, reader]) cluster.emit = () => false
   let database = 'old'
   const options = { load: () => database, timeoutMs: 60_000, ttlMs: 600_000 }
@@ -79,7 +79,6 @@ test('deletes reread the member list only when it changes, and reach a new membe
     return members(filter)
   }
   for (const key of KEYS) await here.delete(key)
-  // On a busy machine the cache may repeat its handshakes, which also reads the list.
   t.true(decoded < KEYS.length / 2)
 
   await deleter.join([reader.self.address], { timeoutMs: 60_000 })

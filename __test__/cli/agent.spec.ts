@@ -7,6 +7,7 @@ import { Cluster } from '../../ts/index.js'
 import { hearsay, start } from '../support/cli.js'
 import { unix } from '../support/signals.js'
 import { staggerTests } from '../support/stagger.js'
+import { startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 staggerTests()
@@ -19,7 +20,7 @@ test('an agent keeps running after its stdout is closed, and does not warn about
   // Each join makes the agent write a log line.
   const [, address] = (await hearsay(['members'], http)).stdout.match(/(\S+:\d+)/) ?? []
   for (let i = 0; i < 2; i++) {
-    await using other = await Cluster.start({ seeds: [String(address)] })
+    await using other = await startSteadyMember({ seeds: [String(address)] })
     await other.waitFor({ members: 2 })
   }
   const { stdout, code } = await hearsay(['health', '--json'], http)
@@ -120,7 +121,7 @@ test('an agent takes any option from --config and --set, and its other flags ove
   const agent = start([...base, ...settings.flatMap((one) => ['--set', one]), '--tag', 'c=flag'])
   t.teardown(() => void agent.process.kill())
   const [, url = '', seed = ''] = /^(\S+) .* at (\S+)/.exec(await agent.printed(/ready/)) ?? []
-  await using other = await Cluster.start({ seeds: [seed] })
+  await using other = await startSteadyMember({ seeds: [seed] })
   await other.waitFor({ members: 2 })
   t.deepEqual({ ...other.member('file')?.tags }, { a: 'file', b: '2', c: 'flag' })
   const tooLong = await hearsay(['kv', 'set', 'k', 'x'.repeat(1_001)], { HEARSAY_HTTP: url })

@@ -7,11 +7,11 @@ import { Args } from '../../ts/cli/args.js'
 import { COMMAND_GROUPS } from '../../ts/cli/groups.js'
 import { readValue } from '../../ts/cli/state.js'
 import { Cluster } from '../../ts/index.js'
-import { createTestCluster, type TestCluster } from '../../ts/testing.js'
+import type { TestCluster } from '../../ts/testing.js'
 import { hearsay, type Running, start, type Told } from '../support/cli.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { afterSignal, hasSignals } from '../support/signals.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, OUTLASTS_STALL_MS, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 let cluster: TestCluster
@@ -21,7 +21,7 @@ const directory = mkdtempSync(join(tmpdir(), 'hearsay-cli-'))
 staggerTests()
 
 test.before(async () => {
-  cluster = await createTestCluster(3, (i) => ({
+  cluster = await createSteadyCluster(3, (i) => ({
     name: `api-${i}`,
     tags: { role: i === 2 ? 'db' : 'api', note: 'a\u001b[31mb' },
   }))
@@ -184,7 +184,7 @@ test('input that would not round-trip as a number is stored as a string', async 
 })
 
 test('kv set --ephemeral writes a value that expires when the contacted member leaves', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
   const set = ['kv', 'set', 'online/1', '{"room":7}', '--ephemeral']
@@ -248,7 +248,7 @@ test('an agent prints its URL first, joins, appears in monitor and watch, and le
 
 test('join and leave change the membership, and force-leave rejects a live member', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
-  const b = await Cluster.start({ name: 'b', profile: 'local' })
+  const b = await Cluster.start({ name: 'b', profile: 'local', joinTimeoutMs: OUTLASTS_STALL_MS })
   const { url } = await b.listen({ port: 0 })
   const to = { HEARSAY_HTTP: url }
   t.like(await hearsay(['join', a.self.address], to), { code: 0, stdout: '2 members\n' })
@@ -336,7 +336,12 @@ test('keys install, use and remove update the keys file of an agent', async (t) 
   const agent = start([...begun, '--name', 'k1'])
   const [url = '', , , , address = ''] = (await agent.printed(/\n/)).split(/\s/)
   const to = { HEARSAY_HTTP: url }
-  await using b = await Cluster.start({ name: 'k2', profile: 'local', keys: [old.trim()], seeds: [address] })
+  await using b = await startSteadyMember({
+    name: 'k2',
+    profile: 'local',
+    keys: [old.trim()],
+    seeds: [address],
+  })
   const fresh = (await hearsay(['keygen'])).stdout
   const [before] = JSON.parse((await hearsay(['keys', 'list', '--json'], to)).stdout).keys
   t.like(before, { members: 2, sealing: 2 })

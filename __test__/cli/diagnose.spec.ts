@@ -9,16 +9,16 @@ import type { SlowCallsAnswer } from '../../ts/operation/http/slow-calls.js'
 import type { TopicsAnswer } from '../../ts/operation/http/topics.js'
 import { SPACES } from '../../ts/state/watchers.js'
 import { hearsay, start } from '../support/cli.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { ask } from '../support/http.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const ESCAPE = '\x1b[2J'
 const [token, readToken] = ['the-token-for-full-access', 'the-token-for-reading']
 
 async function startCluster(t: ExecutionContext, count: number, options?: ClusterOptions) {
-  const tc = await createPatientCluster(count, { logger: {}, ...options })
+  const tc = await createSteadyCluster(count, { logger: {}, ...options })
   t.teardown(() => tc.stopAll())
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   const { url } = await a.listen({ port: 0, token, readToken })
@@ -295,7 +295,7 @@ test.serial(
 )
 
 test('the update of an isolated member names the missing voters before they count as dead', async (t) => {
-  const { tc, a, c } = await startCluster(t, 3)
+  const { tc, a, c } = await startCluster(t, 3, { failureDetector: { patienceMs: 30_000 } })
   // The first lock chooses the voters. An update would too, but fails if a stall outlasts its lease.
   await a.lock('first')
   await until(() => c.voters().length === 3)

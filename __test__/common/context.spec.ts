@@ -3,12 +3,12 @@ import { EventEmitter, once } from 'node:events'
 import test from 'ava'
 import { bindListeners } from '../../ts/common/context.js'
 import type { Cluster } from '../../ts/index.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { createSteadyCluster } from '../support/steady.js'
 
 const store = new AsyncLocalStorage<string>()
 
 test('each callback runs in the async context in which it was registered', async (t) => {
-  await using tc = await store.run('start', () => createPatientCluster(2))
+  await using tc = await store.run('start', () => createSteadyCluster(2))
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const contexts: Record<string, unknown> = {}
   const recordContext = (name: string) => (): void => {

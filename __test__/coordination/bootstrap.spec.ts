@@ -7,16 +7,20 @@ import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { freeAddress, freePort } from '../support/ports.mjs'
+import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
+import { settleVoters } from '../support/voters.js'
 
 const wait = { timeoutMs: 60_000 }
 const problem = (cluster: Cluster, code: string) => cluster.health().problems.find((p) => p.code === code)
 const order = (cluster: Cluster, options = wait) => cluster.state.update('orders', (n = 0) => n + 1, options)
 
+staggerTests()
+
 test('a cluster with manual bootstrap grants locks only after bootstrap-locks', async (t) => {
-  await using members = await createPatientCluster(3, { locks: { bootstrap: 'manual' } })
+  await using members = await createSteadyCluster(3, { locks: { bootstrap: 'manual' } })
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   const refused = { code: 'ERR_HEARSAY_NO_QUORUM', message: /hearsay bootstrap-locks/ }
   await t.throwsAsync(a.lock('key', { timeoutMs: 2_000 }), refused)
@@ -55,10 +59,11 @@ async function withoutTheLastMember(t: ExecutionContext, afterStop?: (address: s
   const last = all[2] as Cluster
   const { address } = last.self
   await Promise.all(all.map((cluster) => cluster.ready({ members: 3, ...wait })))
+  await settleVoters(all)
   for (const cluster of all) {
     await order(last)
     await order(last)
-    await cluster.leave({ timeoutMs: 20_000 })
+    await cluster.leave(wait)
   }
   await afterStop?.(address)
   const a = await start('a')
@@ -109,7 +114,7 @@ test('a lock that waits for seeds names the way out of a crash loop', async (t) 
 })
 
 test('recovery needs full access and a valid plan, and leaves a working quorum alone', async (t) => {
-  await using members = await createPatientCluster(2)
+  await using members = await createSteadyCluster(2)
   const [a] = members.clusters as [Cluster]
   await order(a)
   t.like(await a.recoverQuorum({ confirm: '0'.repeat(16) }), { status: 'not-needed', members: 2 })

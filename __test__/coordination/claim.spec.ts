@@ -6,6 +6,7 @@ import test from 'ava'
 import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Makes every member claim every key concurrently. Returns the winners of each key. */
@@ -32,7 +33,7 @@ staggerTests()
 test.serial(
   'each of 300 contested keys has one winner, before, during and after a crash of their owners',
   async (t) => {
-    await using tc = await createTestCluster(5)
+    await using tc = await createSteadyCluster(5, DEFAULT_DETECTION)
     const before = await claimAll(tc.running, jobs('before'))
     t.true(before.every((got) => got.length === 1))
     const claiming = claimAll(tc.running.slice(2), jobs('while'))
@@ -49,7 +50,7 @@ test.serial(
 )
 
 test('each side of a partition grants a claim once, unless it has fewer than minMembers', async (t) => {
-  await using tc = await createTestCluster(5)
+  await using tc = await createSteadyCluster(5, DEFAULT_DETECTION)
   const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   tc.partition([0, 1], [2, 3, 4])
   const sides = [tc.clusters.slice(0, 2), tc.clusters.slice(2)]
@@ -103,7 +104,7 @@ test('claims survive a full restart with storage, and a rolling restart without 
   } finally {
     await rm(directory, { recursive: true, force: true })
   }
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   t.true((await claimAll(tc.running, jobs('kept', 20))).every((got) => got.length === 1))
   for (const index of [0, 1, 2]) {
     await tc.clusters[index]?.leave()
@@ -115,10 +116,11 @@ test('claims survive a full restart with storage, and a rolling restart without 
 
 test('a claim succeeds once per TTL and namespace, and rejects invalid arguments', async (t) => {
   await using cluster = await Cluster.start()
-  t.deepEqual([await cluster.claim('k', { ttlMs: 300 }), await cluster.claim('k')], [true, false])
+  t.deepEqual([await cluster.claim('k'), await cluster.claim('k')], [true, false])
   const space = cluster.namespace('x')
   t.deepEqual([await space.claim('k'), await space.claim('k')], [true, false])
-  await until(() => cluster.claim('k'))
+  t.true(await cluster.claim('brief', { ttlMs: 300 }))
+  await until(() => cluster.claim('brief'))
   t.deepEqual([cluster.state.size, space.state.size], [0, 0])
   const rejects = (key: unknown, options = {}) => t.throwsAsync(cluster.claim(key as string, options))
   t.like(await rejects(''), { code: 'ERR_HEARSAY_KEY' })
@@ -130,7 +132,7 @@ test('a claim succeeds once per TTL and namespace, and rejects invalid arguments
 })
 
 test('a member whose store is too full to back up claims reports no failing responder', async (t) => {
-  await using tc = await createTestCluster(1, { logger: {} })
+  await using tc = await createSteadyCluster(1, { logger: {} })
   const [a] = tc.clusters as [Cluster]
   a.state.set('only', 1)
   const full = await tc.add({ limits: { entriesMax: 1 } })

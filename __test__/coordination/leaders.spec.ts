@@ -1,7 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Held, type LeaderChange } from '../../ts/index.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 type Three = [Cluster, Cluster, Cluster]
@@ -19,6 +20,8 @@ const elected = (space: Pick<Cluster, 'lead'>, task: string): Promise<Held> =>
 async function nextLeader(changes: AsyncIterator<LeaderChange>): Promise<string | undefined> {
   return (await changes.next()).value.leader?.member.name
 }
+
+staggerTests()
 
 test('a leader fences set, delete and update with its lock, in and across namespaces', async (t) => {
   await using cluster = await Cluster.start()
@@ -48,7 +51,7 @@ test('a leader fences set, delete and update with its lock, in and across namesp
 })
 
 test('a non-candidate sees each leader, including one elected before it joined', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b, c] = tc.clusters as Three
   const changes = c.watchLeader('scheduler')
   t.is(await nextLeader(changes), undefined)

@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Held } from '../../ts/index.js'
 import { faults } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 import { untilAllVote } from '../support/voters.js'
 
@@ -19,6 +20,8 @@ function logged() {
 
 const untilAborted = ({ signal }: Held): Promise<void> => sleep(1e6, undefined, { signal })
 const series = (cluster: Cluster): string[] => cluster.prometheus().split('\n')
+
+staggerTests()
 
 test('a partitioned leader logs the lost lock and its step down, and the gauge moves to the new leader', async (t) => {
   const { lines, logger } = logged()

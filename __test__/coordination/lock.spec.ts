@@ -8,8 +8,9 @@ import { createTestCluster } from '../../ts/testing.js'
 import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
-import { untilAllVote } from '../support/voters.js'
+import { settleVoters, untilAllVote } from '../support/voters.js'
 
 /** Long enough for a busy machine. Passing tests never wait for it. */
 const timeoutMs = 60_000
@@ -19,7 +20,7 @@ const code = (error: unknown): unknown => (error as { code?: unknown }).code
 staggerTests()
 
 test.serial('a key has one holder at a time, and its fencing tokens increase', async (t) => {
-  await using members = await createTestCluster(3)
+  await using members = await createSteadyCluster(3)
   let holders = 0
   const tokens: number[] = []
   const work = async ({ token, signal, valid }: Held): Promise<number> => {
@@ -68,33 +69,31 @@ test('locks, namespaced locks and leader tasks use separate keys', async (t) => 
 })
 
 test.serial('locking a key that the member already holds times out with an explanation', async (t) => {
-  await using members = await createTestCluster(2)
+  await using members = await createSteadyCluster(2)
   const [a, b] = members.clusters as [Cluster, Cluster]
+  await settleVoters(members.clusters)
   await a.lock('key', async () => {
-    const again = await t.throwsAsync(a.lock('key', { timeoutMs: 300 }))
+    const refusal = (member: Cluster) => t.throwsAsync(member.lock('key', { timeoutMs: OUTLASTS_STALL_MS }))
+    const [again, other] = await Promise.all([refusal(a), refusal(b)])
     t.is(
       again?.message,
       "the lock 'key' is not free: m0 holds it, which is this member; release it first, because locks are not reentrant",
     )
-    // On a busy machine, the coordinator's answer can miss the timeout.
-    let refusal: string
-    do refusal = String(await t.throwsAsync(b.lock('key', { timeoutMs: 300 })))
-    while (/no holder is known|has answered yet/.test(refusal))
-    t.regex(refusal, /free: m0 holds it$/)
+    t.regex(other.message, /free: m0 holds it$/)
   })
 })
 
 test.serial(
   'a held lock times out for others, and passes on when it is released or its holder leaves',
   async (t) => {
-    await using members = await createPatientCluster(3)
+    await using members = await createSteadyCluster(3)
     const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
     const held = await a.lock('key', { timeoutMs })
     await untilAllVote(members.clusters)
     const refused = await t.throwsAsync(b.lock('key', { timeoutMs: 0 }))
     t.is(code(refused), 'ERR_HEARSAY_TIMEOUT')
     t.regex(String(refused), /m0 holds it/)
-    t.is(code(await t.throwsAsync(b.lock('key', { timeoutMs: 1_000 }))), 'ERR_HEARSAY_TIMEOUT')
+    t.is(code(await t.throwsAsync(b.lock('key', { timeoutMs: OUTLASTS_STALL_MS }))), 'ERR_HEARSAY_TIMEOUT')
     const aborted = await t.throwsAsync(b.lock('key', { signal: AbortSignal.timeout(20) }))
     t.is(aborted?.name, 'AbortError')
     // Either request can reach the coordinator first.
@@ -145,7 +144,7 @@ test.serial('a new member gets a lock only after it has synced the writes of ear
 test.serial(
   'a member that was partitioned gets a lock only after it has synced the writes that it missed',
   async (t) => {
-    await using tc = await createTestCluster(5)
+    await using tc = await createSteadyCluster(5, DEFAULT_DETECTION)
     const [away, near] = tc.clusters as [Cluster, Cluster]
     const count = (cluster: Cluster): Promise<number> =>
       cluster.lock(
@@ -207,10 +206,9 @@ test('repeated terms of a leader leak no listeners', async (t) => {
 })
 
 test('a partitioned member loses its lock before another member gets it, and its call rejects', async (t) => {
-  await using members = await createTestCluster(3)
-  const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
-  await a.lock('first', () => undefined, { timeoutMs })
-  await untilAllVote(members.clusters)
+  await using members = await createSteadyCluster(3, DEFAULT_DETECTION)
+  const [_a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
+  await settleVoters(members.clusters)
   const order: string[] = []
   const lost = c.lock(
     'key',
@@ -228,6 +226,7 @@ test('a partitioned member loses its lock before another member gets it, and its
   await next
   t.deepEqual(order, ['held', 'lost', 'next'])
   t.is(code(await failed), 'ERR_HEARSAY_LOCK_LOST')
+  await until(() => c.size === 1)
   const alone = await t.throwsAsync(c.lock('key', { timeoutMs: 500 }))
   t.is(code(alone), 'ERR_HEARSAY_NO_QUORUM')
   members.heal()
@@ -238,7 +237,7 @@ test('a partitioned member loses its lock before another member gets it, and its
 test.serial(
   'the no-quorum error names the missing voters, and forceLeave() restores the quorum',
   async (t) => {
-    await using members = await createTestCluster(5)
+    await using members = await createSteadyCluster(5, DEFAULT_DETECTION)
     const [a, b] = members.clusters as [Cluster, Cluster]
     await a.lock('key', () => undefined, { timeoutMs })
     await untilAllVote(members.clusters)
@@ -264,7 +263,8 @@ test.serial(
 )
 
 test('a task has one leader, and gets a new one when the leader stops or leaves', async (t) => {
-  await using members = await createTestCluster(3)
+  await using members = await createSteadyCluster(3, DEFAULT_DETECTION)
+  await settleVoters(members.clusters)
   const led: string[] = []
   const candidacies = members.clusters.map((cluster) =>
     cluster.lead('task', async ({ signal }) => {
@@ -306,7 +306,7 @@ test('a leader that releases its lock stops leading', async (t) => {
 // Serial, because the members of all tests in this file share one native thread, and a starved one loses its
 // locks.
 test.serial('hearsay locks lists the lock holders and leaders of all members', async (t) => {
-  await using members = await createPatientCluster(3)
+  await using members = await createSteadyCluster(3)
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
   let held: Held | undefined
@@ -338,7 +338,7 @@ test.serial('hearsay locks lists the lock holders and leaders of all members', a
 })
 
 test('hearsay lock runs a command while it holds the lock, and passes its exit code on', async (t) => {
-  await using members = await createTestCluster(2)
+  await using members = await createSteadyCluster(2)
   const [a, b] = members.clusters as [Cluster, Cluster]
   const before = await b.lock('job', ({ token }) => token, { timeoutMs })
   const join = ['lock', '--join', a.self.address]

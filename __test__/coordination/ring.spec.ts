@@ -7,6 +7,7 @@ import { type Cluster, type ClusterRing, HashRing, type Member, type RingChange 
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { staggerTests } from '../support/stagger.js'
+import { PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const fast = {
@@ -140,7 +141,7 @@ test('cluster.ring() applies filter and weightTag, and follows the membership un
     tags: { role: i === 3 ? 'api' : 'db', w: i === 0 ? '3' : 'heavy', zone: `z${i}` },
   }))
   const [a, b, , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
-  await tc.converged()
+  await tc.converged(PATIENT)
   t.throws(() => a.ring({ vnodes: 1 } as never), {
     code: 'ERR_HEARSAY_OPTION',
     message: /^unknown option ring\.vnodes/,
@@ -198,7 +199,7 @@ test('cluster.ring() applies filter and weightTag, and follows the membership un
 
 test('a suspicion leaves the ring unchanged, and a partition removes and restores each member once', async (t) => {
   await using tc = await createTestCluster(5, fast)
-  await tc.converged()
+  await tc.converged(PATIENT)
   const rings = tc.clusters.map((cluster) => cluster.ring({ virtualNodes: 20 }))
   const changes = rings.map((ring) => {
     const list: RingChange[] = []
@@ -226,7 +227,7 @@ test('a suspicion leaves the ring unchanged, and a partition removes and restore
   t.not(rings[0]?.version, rings[2]?.version)
 
   tc.heal()
-  await tc.converged({ timeoutMs: 30_000 })
+  await tc.converged({ timeoutMs: 60_000 })
   for (const [i, ring] of rings.entries()) {
     // The ring is updated by events, which arrive after the member lists have converged.
     while (ring.version !== whole) await once(ring, 'change')

@@ -2,8 +2,9 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster, Held } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
 import { gate } from '../support/gate.js'
+import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Returns a task that keeps running for a while after its signal aborts. */
@@ -18,8 +19,10 @@ const work =
     return name
   }
 
+staggerTests()
+
 test('leave() passes locks and leadership on only after their functions have settled', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const locked: string[] = []
   const led: string[] = []
@@ -46,7 +49,7 @@ test('leave() passes locks and leadership on only after their functions have set
 })
 
 test('a leaving member cancels its pending lock requests', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   await new Promise<void>((resolve) => {
     a.lead('endless', () => {
@@ -67,7 +70,7 @@ test('a leaving member cancels its pending lock requests', async (t) => {
 })
 
 test('a function that never settles delays leave() by timeoutMs, and does not delay stop()', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const begun = [a, b].map(
     (cluster, n) =>

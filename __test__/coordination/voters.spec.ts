@@ -1,7 +1,8 @@
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Long enough for a busy machine. Passing tests never wait for it. */
@@ -9,8 +10,10 @@ const timeoutMs = 60_000
 
 const names = (cluster: Cluster) => cluster.voters().map(({ name }) => name)
 
+staggerTests()
+
 test('every member, the HTTP API and hearsay locks list the voters with the coordinator first', async (t) => {
-  await using members = await createPatientCluster(3)
+  await using members = await createSteadyCluster(3)
   const [a, b] = members.clusters as [Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
   t.deepEqual(a.voters(), [])
@@ -43,7 +46,7 @@ test('every member, the HTTP API and hearsay locks list the voters with the coor
 })
 
 test('voters are rebalanced until each of three zones has one', async (t) => {
-  await using members = await createPatientCluster(5)
+  await using members = await createSteadyCluster(5)
   const [a] = members.clusters as [Cluster]
   await a.lock('job', () => {}, { timeoutMs })
   await until(() => a.voters().length === 5)

@@ -9,8 +9,13 @@ import {
   hearsayStorage,
 } from '../../ts/integrations/better-auth.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import {
+  createSteadyCluster,
+  DEFAULT_DETECTION,
+  OUTLASTS_STALL_MS,
+  restoreTimeouts,
+} from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const PASSWORD = 'password123'
@@ -57,7 +62,7 @@ function sites(
 staggerTests()
 
 test('after a crash, demoted administrators have no rights and each reset link works once', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const { all, links, signUp } = sites(tc.clusters, { session: { storeSessionInDatabase: true } })
   const [a, b, c] = all
   const boss = await signUp('boss')
@@ -82,9 +87,9 @@ test('after a crash, demoted administrators have no rights and each reset link w
 })
 
 test('a rate limit applies across servers, and a partitioned server enforces it without a quorum', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   const rateLimit = { enabled: true, storage: 'secondary-storage', window: 600, max: 4 } as const
-  const { all, signUp } = sites(tc.clusters, { rateLimit }, { timeoutMs: 5_000 })
+  const { all, signUp } = sites(tc.clusters, { rateLimit }, { timeoutMs: OUTLASTS_STALL_MS })
   const { headers } = await signUp('ada')
   const visit = async (server: 0 | 1 | 2, ip: string) => {
     headers.set('x-forwarded-for', ip)
@@ -97,6 +102,7 @@ test('a rate limit applies across servers, and a partitioned server enforces it 
   for (const server of [0, 1, 2, 0, 1, 2] as const) answers.push(await visit(server, '192.0.2.1'))
   t.deepEqual(answers, ['ada', 'ada', 'ada', 'ada', 429, 429])
 
+  restoreTimeouts(tc.clusters[0] as Cluster)
   tc.partition([0], [1, 2])
   const alone = []
   for (let n = 0; n < 5; n++) alone.push(await visit(0, '192.0.2.2'))
@@ -147,7 +153,7 @@ test('a full quota rejects sign-ups, allows revocations, and destroys a session 
 })
 
 test('values expire, guessed tokens leave no tombstones, and DPoP proofs are counted exactly', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const [a, b] = tc.clusters.map((cluster) => hearsayStorage(cluster)) as [AuthStorage, AuthStorage]
   for (let n = 0; n < 20; n++) {
     t.is(await a.getAndDelete(`verification:${n}`), null)
@@ -167,7 +173,7 @@ test('values expire, guessed tokens leave no tombstones, and DPoP proofs are cou
 })
 
 test("the windows of rate limits mean the same as in better-auth's own storage", async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const windows = ['600', ' 600 ', 600.5, Number.POSITIVE_INFINITY, 0, '0', -1]
   for (const [n, window] of windows.entries()) {
     const statusesIn = async (storage: 'memory' | 'secondary-storage') => {

@@ -6,7 +6,7 @@ import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { presence } from '../../ts/presence/index.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const MEMBERS = 10
@@ -35,7 +35,7 @@ const OPENERS: Record<string, (clusters: readonly Cluster[]) => Promise<unknown>
 }
 
 test('opening a feature on all members does not connect all pairs', async (t) => {
-  await using tc = await createPatientCluster(MEMBERS)
+  await using tc = await createSteadyCluster(MEMBERS)
   const streams = (): number =>
     tc.clusters.reduce((sum, cluster) => sum + cluster.metrics().messages.streamsOpen, 0)
   for (const [feature, open] of Object.entries(OPENERS)) {

@@ -11,14 +11,15 @@ import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { fallbacksOf, roundTripsOf } from '../../ts/internals.js'
 import type { TestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, restoreTimeouts } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 30 }, (_, i) => `client${i}`)
 
 /** Sets a round trip of 600 ms, and waits until both members have measured it. */
 async function moveApart(tc: TestCluster): Promise<[Cluster, Cluster]> {
+  for (const cluster of tc.clusters) restoreTimeouts(cluster)
   tc.delay(300)
   await until(() => tc.clusters.every((cluster) => roundTripsOf(cluster).timeoutMs(0) >= 3_000))
   return tc.clusters as [Cluster, Cluster]
@@ -30,7 +31,7 @@ const login = (store: HearsaySessions) =>
 staggerTests()
 
 test('rate limits, sessions and items wait for a distant server', async (t) => {
-  await using tc = await createPatientCluster(2, { logger: {} })
+  await using tc = await createSteadyCluster(2, { logger: {} })
   const limiters = tc.clusters.map((cluster) => new HearsayStore(cluster))
   const sessions = tc.clusters.map((cluster) => new HearsaySessions(cluster))
   const [a, b] = await moveApart(tc)
@@ -47,9 +48,8 @@ test('rate limits, sessions and items wait for a distant server', async (t) => {
 })
 
 test("a user's timeout wins over the distance, and each fallback is counted", async (t) => {
-  await using tc = await createPatientCluster(2, { logger: {} })
+  await using tc = await createSteadyCluster(2, { logger: {} })
   const [limiter] = tc.clusters.map((cluster) => new HearsayStore(cluster, { timeoutMs: 1 }))
-  // On a busy machine the peer reports blocks. Without a store, it would then be skipped without a fallback.
   const [sessions] = tc.clusters.map((cluster) => sessionsOf(cluster, 'sessions'))
   const [a] = await moveApart(tc)
   // Bypass the store's wait after a block of this process, which can count a fallback of its own.
@@ -71,7 +71,7 @@ test('fallbacks count as persistent only if they outlast a lost host, and expire
 })
 
 test('health() warns of each feature whose fallbacks persist', async (t) => {
-  await using tc = await createPatientCluster(1, { logger: {} })
+  await using tc = await createSteadyCluster(1, { logger: {} })
   const [cluster] = tc.clusters as [Cluster]
   for (const agoMs of [20_000, 10_000, 0])
     fallbacksOf(cluster).record('rateLimit', 'web-2', performance.now() - agoMs)
@@ -85,8 +85,9 @@ test('health() warns of each feature whose fallbacks persist', async (t) => {
 
 /** Lets a server with three pages of events leave. `take` answers each page on the only other member. */
 async function handOverEvents(timeoutMs: number, take?: () => Promise<boolean>) {
-  await using tc = await createPatientCluster(2, { logger: {} })
+  await using tc = await createSteadyCluster(2, { logger: {} })
   const [leaves, stays] = tc.clusters as [Cluster, Cluster]
+  restoreTimeouts(leaves)
   if (take) stays.namespace('events', { codec: values }).respond('take', take)
   const events = new HearsayEvents(leaves)
   for (let i = 0; i < 3; i++) await events.publish('chat', 'x'.repeat(200_000))

@@ -18,8 +18,8 @@ import { sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
 import { hostOf } from '../../ts/state/state.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** A long timeout, because busy machines respond slowly. */
@@ -75,7 +75,7 @@ async function serve(t: ExecutionContext, cluster: Cluster, gate: EventEmitter):
 staggerTests()
 
 test('all Express servers share a session, which survives a crash and stays destroyed after a logout', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const gate = new EventEmitter()
   const begun = once(gate, 'begun')
   const [a, b, c] = await Promise.all(tc.clusters.map((cluster) => serve(t, cluster, gate)))
@@ -102,7 +102,7 @@ test('all Express servers share a session, which survives a crash and stays dest
 })
 
 test('get() on any server sees a completed set(), destroy() or clear()', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b, c] = stores(tc.clusters) as [HearsaySessions, HearsaySessions, HearsaySessions]
   for (const [n, sid] of IDS.entries()) {
     await invoke(a, 'set', sid, { cookie: {}, n })
@@ -166,7 +166,7 @@ test('a session expires with its cookie, and touch() skips changes below a tenth
 })
 
 test('touch() ends a session only if its request has moved the expiry into the past', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = stores(tc.clusters) as [HearsaySessions, HearsaySessions]
   const requests: Record<string, (cookie: SessionData) => void> = {
     'no age': (cookie) => Object.assign(cookie, { maxAge: 0 }),
@@ -185,7 +185,7 @@ test('touch() ends a session only if its request has moved the expiry into the p
 })
 
 test('a maxAge that Fastify cannot use fails the request, and does not crash the process', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [store] = stores(tc.clusters) as [HearsaySessions]
   for (const maxAge of ['60000', Number.POSITIVE_INFINITY]) {
     const app = Fastify().get('/', () => '')
@@ -236,7 +236,7 @@ const inDays = (days: number) => ({
 })
 
 test('destroy() of an unknown session writes nothing to the state', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = stores(tc.clusters) as [HearsaySessions, HearsaySessions]
   for (const sid of IDS) await invoke(a, 'destroy', sid)
   // The same visitor's slow first request finishes only now.
@@ -246,7 +246,7 @@ test('destroy() of an unknown session writes nothing to the state', async (t) =>
 })
 
 test('a member without a session store causes no failed requests', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [web] = tc.clusters as [Cluster]
   const store = new HearsaySessions(web, PATIENT)
   await invoke(store, 'set', 'known', inDays(1))
@@ -256,7 +256,7 @@ test('a member without a session store causes no failed requests', async (t) => 
 })
 
 test('logins and logouts are sent before the event loop turns, because a redirect does not wait', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [store] = stores(tc.clusters) as [HearsaySessions]
   const sessions = sessionsOf(tc.clusters[0] as Cluster, 'express-session')
   await invoke(store, 'set', 'first', inDays(1))
@@ -273,7 +273,7 @@ test('logins and logouts are sent before the event loop turns, because a redirec
 })
 
 test('replicas confirm a write whose direct message is not answered', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [web, stalled] = tc.clusters as [Cluster, Cluster]
   const space = stalled.namespace('express-session', { codec: 'json' })
   space.respond('written', () => new Promise(() => {}))
@@ -293,7 +293,7 @@ function countPolls(cluster: Cluster): () => number {
 }
 
 test.serial('a busy server reads the waiting answers before it polls the replicas', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [web] = tc.clusters as [Cluster]
   const sessions = sessionsOf(web, 'express-session')
   const space = web.namespace('express-session', { codec: 'json' })
@@ -310,7 +310,7 @@ test.serial('a busy server reads the waiting answers before it polls the replica
 
 for (const outcome of ['resolve', 'reject'] as const) {
   test(`writes poll the replicas immediately until an overtaken request ${outcome}s`, async (t) => {
-    await using tc = await createPatientCluster(2)
+    await using tc = await createSteadyCluster(2)
     const [web] = tc.clusters as [Cluster]
     const sessions = sessionsOf(web, 'express-session')
     const space = web.namespace('express-session', { codec: 'json' })
@@ -336,7 +336,7 @@ for (const outcome of ['resolve', 'reject'] as const) {
 }
 
 test('a late direct write replaces no newer version, and revives no expired or destroyed session', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [web] = tc.clusters as [Cluster]
   const store = new HearsaySessions(web, PATIENT)
   const space = web.namespace('express-session', { codec: 'json' })
@@ -371,7 +371,7 @@ test('a late direct write replaces no newer version, and revives no expired or d
 
 for (const method of ['set', 'touch'] as const) {
   test(`no cached version outlives the expiry that ${method} has shortened`, async (t) => {
-    await using tc = await createPatientCluster(2)
+    await using tc = await createSteadyCluster(2)
     const [web] = tc.clusters as [Cluster]
     const stores = tc.clusters.map((cluster) => sessionsOf(cluster, 'express-session'))
     const space = web.namespace('express-session', { codec: 'json' })
@@ -383,7 +383,7 @@ for (const method of ['set', 'touch'] as const) {
 }
 
 test('no cached version outlives a later one that replicated before its direct message', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [web] = tc.clusters as [Cluster]
   const sessions = sessionsOf(web, 'express-session')
   const space = web.namespace('express-session', { codec: 'json' })
@@ -402,7 +402,7 @@ test('no cached version outlives a later one that replicated before its direct m
 
 /** Starts a server, and a writer in another cluster whose writes arrive only as messages that the test delivers. */
 async function withoutReplication(t: ExecutionContext) {
-  const [here, there] = await Promise.all([createPatientCluster(1), createPatientCluster(2)])
+  const [here, there] = await Promise.all([createSteadyCluster(1), createSteadyCluster(2)])
   for (const tc of [here, there]) t.teardown(async () => await tc[Symbol.asyncDispose]())
   const [web, writer] = [here.clusters[0], there.clusters[0]] as [Cluster, Cluster]
   const space = web.namespace('express-session', { codec: 'json' })
@@ -450,7 +450,7 @@ test('a tombstone does not hide a later write from a server whose clock is behin
 })
 
 test.serial('every write over a version that has not replicated is sent directly', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [web, peer] = tc.clusters as [Cluster, Cluster]
   const space = peer.namespace('express-session', { codec: 'json' })
   const sent: string[] = []
@@ -471,7 +471,7 @@ for (const [fate, laterMs] of [
   ['another server has replaced', 1],
 ] as const) {
   test(`replicas confirm repeated writes over a direct change that ${fate}`, async (t) => {
-    await using tc = await createPatientCluster(2)
+    await using tc = await createSteadyCluster(2)
     const [web, stalled] = tc.clusters as [Cluster, Cluster]
     const space = stalled.namespace('express-session', { codec: 'json' })
     space.respond('written', () => new Promise(() => {}))
@@ -607,7 +607,7 @@ test('the Koa example in the manual accepts the extra arguments of koa-session',
 test.serial(
   'a write serializes its session once, and is skipped only if the content is the same',
   async (t) => {
-    await using tc = await createPatientCluster(3)
+    await using tc = await createSteadyCluster(3)
     const [writer, reader] = stores(tc.clusters) as [HearsaySessions, HearsaySessions]
     const cookie = { expires: new Date(Date.now() + 600_000), path: '/' }
     await invoke(writer, 'set', 's"', { cookie, roles: ['counted'] })
@@ -640,7 +640,7 @@ test.serial(
 )
 
 test('a full byte quota lets sessions renew or shorten their expiry, but not grow', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const [store] = stores([cluster]) as [HearsaySessions]
   const space = cluster.namespace('express-session')

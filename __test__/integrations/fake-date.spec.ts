@@ -2,16 +2,16 @@ import { mock } from 'node:test'
 import test from 'ava'
 import { Keyv } from 'keyv6'
 import { cache, KeyvStore } from '../../ts/cache/index.js'
-import { Cluster } from '../../ts/index.js'
 import { hearsayStorage } from '../../ts/integrations/better-auth.js'
 import { sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
+import { startSteadyMember } from '../support/steady.js'
 
 const HOUR_MS = 3_600_000
 
 for (const date of ['2024-03-01', '2124-03-01']) {
   test.serial(`stores keep their TTLs in a test that pins the date to ${date}`, async (t) => {
-    await using cluster = await Cluster.start({ profile: 'local' })
+    await using cluster = await startSteadyMember({ profile: 'local' })
     const now = Date.parse(date)
     mock.timers.enable({ apis: ['Date'], now })
     t.teardown(() => mock.timers.reset())

@@ -23,7 +23,7 @@ import { fastifyStore, HearsayStore, HearsayThrottlerStorage } from '../../ts/in
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 type Source = () => Promise<Cluster>
@@ -168,7 +168,7 @@ const CASES: Readonly<Record<string, (cluster: Source) => [use: () => Promise<un
 
 for (const [name, setUp] of Object.entries(CASES)) {
   test.serial(`${name} starts its cluster at the first use, and not before`, async (t) => {
-    await using tc = await createPatientCluster(1)
+    await using tc = await createSteadyCluster(1)
     let calls = 0
     const [use, expected] = setUp(async () => {
       calls++
@@ -184,7 +184,7 @@ for (const [name, setUp] of Object.entries(CASES)) {
 }
 
 test('when one integration starts the cluster, the others with the same function attach to it', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const source = async (): Promise<Cluster> => b
   const stop = instrument(source)
@@ -200,7 +200,7 @@ test('when one integration starts the cluster, the others with the same function
 })
 
 test.serial('a failed start rejects the waiting calls, warns for subscribers, and is retried', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const failures = [new Error('no port')]
   const pubsub = new HearsayPubSub(async () => {
     const failure = failures.pop()
@@ -219,7 +219,7 @@ test.serial('a failed start rejects the waiting calls, warns for subscribers, an
 })
 
 test('up to 10,000 calls queue for the start in order, and further calls are rejected', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const order: number[] = []
   const part = new FirstUse(
     async () => tc.clusters[0] as Cluster,
@@ -238,7 +238,7 @@ test('up to 10,000 calls queue for the start in order, and further calls are rej
 })
 
 test('calls that wait for the start keep their own async context', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const request = new AsyncLocalStorage<string>()
   const part = new FirstUse(
     async () => tc.clusters[0] as Cluster,
@@ -253,7 +253,7 @@ test('calls that wait for the start keep their own async context', async (t) => 
 })
 
 test('each integration rejects a promise in place of its options', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const options = Promise.resolve({}) as never
   const classes: (new (cluster: Cluster, options: never) => object)[] = [

@@ -7,8 +7,8 @@ import { applyUpdate, Doc, encodeStateAsUpdate } from 'yjs'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** An in-memory database for one document. */
@@ -70,7 +70,7 @@ const sorted = (text: string): string => [...text].sort().join('')
 staggerTests()
 
 test('concurrent edits on several servers converge, and the last store has them all', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const database = new Database()
   const servers = serve(t, tc.clusters, database)
   const all = await Promise.all(servers.map((server) => server.openDirectConnection('notes')))
@@ -97,7 +97,7 @@ test('concurrent edits on several servers converge, and the last store has them 
 })
 
 test('opening a document fetches the changes that other servers have not stored yet', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = serve(t, tc.clusters, new Database(), 60_000) as [Hocuspocus, Hocuspocus]
   const first = await a.openDirectConnection('notes')
   await write(first, 'x'.repeat(1_200_000))
@@ -106,7 +106,7 @@ test('opening a document fetches the changes that other servers have not stored 
 })
 
 test('a server that does not answer the fetch of a document counts as a fallback', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [cluster, silent] = tc.clusters as [Cluster, Cluster]
   silent.namespace('hocuspocus', { codec: 'bytes' }).respond('state notes', () => new Promise(() => {}))
   const extensions = [new HearsayDocuments(cluster, hocuspocus, { timeoutMs: '500' as never })]
@@ -116,7 +116,7 @@ test('a server that does not answer the fetch of a document counts as a fallback
 })
 
 test('a server unloads a closed document while other servers keep writing to it', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = serve(t, tc.clusters) as [Hocuspocus, Hocuspocus]
   const [writer, reader] = await Promise.all([
     a.openDirectConnection('notes'),
@@ -141,7 +141,7 @@ test('HearsayDocuments throws unless it is passed the Hocuspocus module', async 
 })
 
 test('both sides of a partition have all changes after the heal', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const [a, b] = (await Promise.all(
     serve(t, tc.clusters).map((server) => server.openDirectConnection('notes')),
   )) as unknown as [DirectConnection, DirectConnection]
@@ -194,7 +194,7 @@ function storedText({ state }: Database): string {
 }
 
 test('no change is lost if one server closes a document while another reads it from the database', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const database = new Database()
   const [a, b] = serve(t, tc.clusters, database, 60_000) as [Hocuspocus, Hocuspocus]
   const first = await a.openDirectConnection('notes')
@@ -215,7 +215,7 @@ test('no change is lost if one server closes a document while another reads it f
 })
 
 withFailedStores('a failed store releases the lock of its document', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const database = new Database()
   const [server] = serve(t, tc.clusters, database) as [Hocuspocus]
   const connection = await server.openDirectConnection('notes')
@@ -237,7 +237,7 @@ withFailedStores('a failed store releases the lock of its document', async (t) =
 withFailedStores(
   'a closed document whose store failed is stored and unloaded after a change on another server',
   async (t) => {
-    await using tc = await createPatientCluster(2)
+    await using tc = await createSteadyCluster(2)
     const database = new Database()
     const [a] = serve(t, tc.clusters.slice(0, 1), database) as [Hocuspocus]
     const [b] = serve(t, tc.clusters.slice(1)) as [Hocuspocus]
@@ -262,7 +262,7 @@ withFailedStores(
 )
 
 test('servers store a document one at a time, even if its name is too long for a lock', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const database = new Database()
   let [running, most] = [0, 0]
   database.onStoreDocument = async () => {
@@ -282,7 +282,7 @@ test('servers store a document one at a time, even if its name is too long for a
 })
 
 test('a server that stores a remote change gets the context of its author', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const database = new Database()
   const contexts: unknown[] = []
   database.onStoreDocument = async (payload) => void contexts.push(contextIn(payload))
@@ -298,7 +298,7 @@ test('a server that stores a remote change gets the context of its author', asyn
 })
 
 test('a change whose predecessor never arrives is not resent with every later change', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = (await Promise.all(
     serve(t, tc.clusters).map((server) => server.openDirectConnection('notes')),
   )) as unknown as [DirectConnection, DirectConnection]
@@ -338,7 +338,7 @@ test('a document that failed to load is not served to other servers', async (t) 
 })
 
 test('another server stores the changes of a server that crashes before its store', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const database = new Database()
   const [a] = serve(t, tc.clusters.slice(0, 1), new Database(), 60_000) as [Hocuspocus]
   const [b] = serve(t, tc.clusters.slice(1, 2), database, 60_000) as [Hocuspocus]
@@ -352,7 +352,7 @@ test('another server stores the changes of a server that crashes before its stor
 })
 
 test('a remote update keeps its origin when Hocuspocus drops it, as version 3 does', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   class MessageReceiver extends hocuspocus.MessageReceiver {
     override defaultTransactionOrigin = undefined as never
   }

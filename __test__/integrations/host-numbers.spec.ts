@@ -20,7 +20,7 @@ import { fastifyStore, HearsayStore, HearsayThrottlerStorage } from '../../ts/in
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import type { TestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const PATIENT = { timeoutMs: '60000' as never }
@@ -34,7 +34,7 @@ process.removeAllListeners('warning').on('warning', ({ message }) => warnings.pu
 let tc: TestCluster
 let cluster: Cluster
 test.before(async () => {
-  tc = await createPatientCluster(2)
+  tc = await createSteadyCluster(2)
   cluster = tc.clusters[0] as Cluster
 })
 test.after.always(() => tc[Symbol.asyncDispose]())
@@ -169,7 +169,7 @@ test('a NestJS application whose delay is a string shuts down', async (t) => {
 })
 
 test('a store that keyv 6 uses still takes a TTL from other callers', async (t) => {
-  await using alone = await createPatientCluster(1)
+  await using alone = await createSteadyCluster(1)
   const store = new KeyvStore(cache(alone.clusters[0] as Cluster, 'keyv'))
   await new Keyv6({ store: store as never }).set('a', 1, 3_600_000)
   await store.set('b', 'kept', 3_600_000)

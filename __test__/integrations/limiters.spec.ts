@@ -8,8 +8,8 @@ import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { type LimiterOptions, RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { responsivenessOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, restoreTimeouts } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** A timeout long enough that every server responds, however busy the machine is. */
@@ -27,7 +27,7 @@ const limiters = (
 staggerTests()
 
 test('rate-limiter-flexible shares points and blocks between servers', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = limiters(tc.clusters, { points: 3, duration: 100, ...PATIENT })
   for (const key of KEYS) {
     t.like(await a.consume(key), { consumedPoints: 1, remainingPoints: 2, isFirstInDuration: true })
@@ -50,7 +50,7 @@ test('rate-limiter-flexible shares points and blocks between servers', async (t)
 })
 
 test('delete() finds a key with zero points, and a block can last forever', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = limiters(tc.clusters, { points: 3, duration: 100, ...PATIENT })
   for (const key of KEYS) {
     await a.set(key, 0, 100)
@@ -63,7 +63,7 @@ test('delete() finds a key with zero points, and a block can last forever', asyn
 })
 
 test('calls that wait for the former owner stay in order, and its count does not undo a delete', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [former, owner] = tc.clusters as [Cluster, Cluster]
   const [brief] = limiters([owner], { points: 9, duration: 0.001, ...PATIENT })
   const [lasting] = limiters([owner], { points: 9, duration: 100, ...PATIENT })
@@ -81,7 +81,7 @@ test('calls that wait for the former owner stay in order, and its count does not
 })
 
 test('resetAll() spares a hit that follows it on the same server', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const store = new HearsayStore(cluster)
   const echoed = new Promise((resolve) =>
@@ -104,7 +104,7 @@ test('a forwarded report of local hits is not mistaken for a handover query', (t
 })
 
 test('when an owner is unreachable, the insurance limiter takes over, or else the server counts locally', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const insuranceLimiter = new RateLimiterMemory({ points: 100, duration: 100 })
   const [insured] = limiters(tc.clusters, { points: 100, duration: 100, insuranceLimiter })
   const [bare] = limiters(tc.clusters, { points: 100, duration: 100, keyPrefix: 'bare' })
@@ -115,6 +115,7 @@ test('when an owner is unreachable, the insurance limiter takes over, or else th
     await patient.consume(key, 5)
     await patientBare.consume(key, 5)
   }
+  restoreTimeouts(tc.clusters[0] as Cluster)
   tc.partition([0], [1])
   const insuredBy = []
   for (const key of KEYS) {
@@ -143,7 +144,7 @@ test('a long block survives while many short windows expire', async (t) => {
 })
 
 test('the NestJS throttler blocks a client on all servers until the block expires', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayThrottlerStorage(cluster, PATIENT)) as [
     HearsayThrottlerStorage,
     HearsayThrottlerStorage,
@@ -178,7 +179,7 @@ test('the NestJS throttler blocks a client on all servers until the block expire
 })
 
 test('a flood of keys evicts neither blocks nor the counts of another limiter, and health() reports it', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const limiters = (keyPrefix: string) =>
     tc.clusters.map(
       (storeClient) =>
@@ -208,7 +209,7 @@ test('a table full of blocks still counts new clients', async (t) => {
 })
 
 test('a delete unlocks a user even on a server that has no count and skips the owner', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [caller] = tc.clusters as [Cluster]
   const options = { points: 1, duration: 600, ...PATIENT }
   const [bare, owner] = limiters(tc.clusters, options)

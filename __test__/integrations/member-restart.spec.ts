@@ -7,7 +7,7 @@ import * as hocuspocus from '@hocuspocus/server'
 import test, { type ExecutionContext } from 'ava'
 import { type Namespace, Server } from 'socket.io'
 import { cache } from '../../ts/cache/index.js'
-import { Cluster, lazyCluster } from '../../ts/index.js'
+import { type Cluster, lazyCluster } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
@@ -18,12 +18,13 @@ import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { presence } from '../../ts/presence/index.js'
+import { startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 60_000
 const failureDetector = { patienceMs: 30_000 }
 const PATIENT = { requestsTimeout: timeoutMs, heartbeatTimeout: 600_000 }
-const peer = await Cluster.start({ failureDetector })
+const peer = await startSteadyMember()
 const lazy = lazyCluster({ bind: '127.0.0.1:0', seeds: [peer.self.address], failureDetector })
 test.afterEach.always(() => lazy.leave())
 test.after.always(() => peer.stop())
@@ -112,7 +113,7 @@ test.serial(
 
 /** Starts a member alone, and puts `word` into every feature that tracks its peers. */
 async function startWithFeatures(t: ExecutionContext, name: string, word: string) {
-  const cluster = await Cluster.start({ name, failureDetector, logger: {} })
+  const cluster = await startSteadyMember({ name, failureDetector, logger: {} })
   const io = new Server({ adapter: createAdapter(cluster, PATIENT) }).on('who', (answer) => answer(word))
   const [pages, online] = [cache(cluster, 'pages', { timeoutMs }), presence(cluster, { graceMs: 0 })]
   const [events, limiter] = [new HearsayEvents(cluster), new HearsayStore(cluster, { timeoutMs })]

@@ -7,9 +7,8 @@ import type { Cluster } from '../../ts/index.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { HearsayPersistence } from '../../ts/integrations/mqtt/persistence.js'
 import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Starts a broker, and returns its port and persistence. */
@@ -33,7 +32,7 @@ const login = (port: number, clientId: string): Promise<MqttClient> =>
 staggerTests()
 
 test('a client with a session receives messages from other brokers, and its missed messages at any broker', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[first, near], [second]] = await Promise.all([broker(t, a), broker(t, b)])
   const sensor = await login(first, 'sensor')
@@ -70,7 +69,7 @@ test('a client with a session receives messages from other brokers, and its miss
 })
 
 test('a QoS 2 message is replicated to another member before its publisher is acknowledged', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [near, far] = tc.clusters.map((cluster) => new HearsayPersistence(cluster))
   const emitter = new HearsayEmitter(tc.clusters[0] as Cluster)
   for (let n = 1; n <= 50; n++) {
@@ -82,7 +81,7 @@ test('a QoS 2 message is replicated to another member before its publisher is ac
 })
 
 test('no message is lost when publishers mix QoS levels and retained messages', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[first], [second, there]] = await Promise.all([broker(t, a), broker(t, b)])
   const displays = [await login(first, 'near'), await login(second, 'far')]
@@ -111,7 +110,7 @@ test('no message is lost when publishers mix QoS levels and retained messages', 
 })
 
 test('a connected client receives a queued message that the emitter never delivered', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[, near], [port, far]] = await Promise.all([broker(t, a), broker(t, b)])
   const display = await login(port, 'display')
@@ -136,7 +135,7 @@ test('a connected client receives a queued message that the emitter never delive
 })
 
 test('subscription changes and retained messages are visible at other brokers', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[, near], [, far]] = await Promise.all([broker(t, a), broker(t, b)])
   for (let n = 0; n < 100; n++) {

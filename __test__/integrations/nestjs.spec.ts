@@ -24,9 +24,10 @@ import {
   HearsayServer,
   type ServerOptions,
 } from '../../ts/integrations/nestjs-microservices.js'
+import { roundTripsOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Starts a microservice in the way that NestJS does. */
@@ -51,7 +52,7 @@ test('HearsayModule starts a member, injects it into providers, and leaves when 
   const options = HearsayModule.forRootAsync({
     imports: [{ module: class Settings {}, providers: [settings], exports: ['SEEDS'] }],
     inject: ['SEEDS'],
-    useFactory: (seeds: string[]) => ({ profile: 'local', seeds }),
+    useFactory: (seeds: string[]) => ({ profile: 'local', seeds, joinTimeoutMs: PATIENT.timeoutMs }),
   })
   const size = { provide: 'SIZE', inject: [Cluster], useFactory: (cluster: Cluster) => cluster.size }
   const app = await NestFactory.createApplicationContext(
@@ -99,7 +100,7 @@ test('after a signal, readiness fails for delayMs before the servers close', asy
 })
 
 test('during the shutdown delay, responses close keep-alive connections', async (t) => {
-  const module = HearsayModule.forRoot({ profile: 'local' }, { delayMs: 3_000 })
+  const module = HearsayModule.forRoot({ profile: 'local' }, { delayMs: OUTLASTS_STALL_MS })
   const app = await NestFactory.create({ module: class App {}, imports: [module] }, { logger: false })
   await app.listen(0, '127.0.0.1')
   const { port } = app.getHttpServer().address()
@@ -120,7 +121,7 @@ test('during the shutdown delay, responses close keep-alive connections', async 
 })
 
 test('one matching service handles a message, and all of them handle an event', async (t) => {
-  await using tc = await createTestCluster(4)
+  await using tc = await createSteadyCluster(4)
   const [a, b, c, d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   const ran: string[] = []
   const handled: string[] = []
@@ -152,7 +153,7 @@ test('one matching service handles a message, and all of them handle an event', 
 })
 
 test('send() streams the values and errors of an observable, and unsubscribing cancels it', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let ended = 0
   let silent = 0
@@ -194,12 +195,14 @@ test('send() streams the values and errors of an observable, and unsubscribing c
   } as never)
   await t.throwsAsync(all('thrown'), { code: 'ERR_HEARSAY_RESPONDER', message: 'broken' })
   server.close()
-  const hasty = new HearsayClient(b, { timeoutMs: 3_000 })
+  // Without a second attempt at a member, the timeout cannot expire during one.
+  roundTripsOf(b).delayMs = () => PATIENT.timeoutMs
+  const hasty = new HearsayClient(b, { timeoutMs: OUTLASTS_STALL_MS })
   await t.throwsAsync(firstValueFrom(hasty.send({ cmd: 'three' }, {})), { code: 'ERR_HEARSAY_BUSY' })
 })
 
 test('close() rejects new messages and waits for running handlers', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const running: ((value: string) => void)[] = []
   const server = await serve(a, { slow: () => new Promise((finish) => running.push(finish)) })

@@ -4,11 +4,15 @@ import test from 'ava'
 import type { Cluster, ShutdownOptions } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
 import { internalsOf } from '../../ts/internals.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
 import { MemberProcess } from '../support/member-process.mjs'
+import { slowClock } from '../support/slow-clock.js'
+import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
+import { settleVoters } from '../support/voters.js'
+
+staggerTests()
 
 test('each scheduled run happens once, even when a server is killed or leaves', async (t) => {
   const a = await MemberProcess.forTest(t, new URL('./node-cron.process.ts', import.meta.url))
@@ -32,13 +36,13 @@ test('each scheduled run happens once, even when a server is killed or leaves', 
   const initial = await runs(3)
   t.is(new Set(initial).size, initial.length)
 
-  const askedAt = Date.now()
+  const skippedByKilled = await a.call<string[]>('skipped')
   before.push(...(await a.call<string[]>('runs')))
   await a.kill()
   const killedAt = Date.now()
   /** Whether the killed server may have taken this run after its last report. */
   const isUnreported = (time: string): boolean =>
-    Date.parse(time) > askedAt - 1_000 && Date.parse(time) <= killedAt
+    !skippedByKilled.includes(time) && Date.parse(time) <= killedAt
   live.shift()
   const later = await runs(initial.length + 3)
   t.is(new Set(later).size, later.length)
@@ -58,13 +62,14 @@ test('each scheduled run happens once, even when a server is killed or leaves', 
 })
 
 test('noOverlap skips a run while the previous one is still running on another server', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const [a, b, c] = tc.clusters.map((cluster: Cluster) => runCoordinator(cluster, { noOverlap: true })) as [
     ReturnType<typeof runCoordinator>,
     ReturnType<typeof runCoordinator>,
     ReturnType<typeof runCoordinator>,
   ]
   const key = (task: string, minute: number): string => `${task}:${new Date(minute * 60_000).toISOString()}`
+  await settleVoters(tc.clusters)
   t.true(await a.shouldRun(key('sync', 1), 0))
   t.false(await b.shouldRun(key('sync', 2), 0))
   t.true(await b.shouldRun(key('other', 2), 0))
@@ -94,10 +99,12 @@ function shutDown(cluster: Cluster): { closing: Promise<void>; done: Promise<voi
 }
 
 test.serial('a draining server leaves runs to another server, even if its clock is ahead', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.running as [Cluster, Cluster]
   const [draining, staying] = [runCoordinator(a), runCoordinator(b)]
   await Promise.all([a.claim('first'), b.claim('second')])
+  // A draining server yields a run for only 2 s.
+  slowClock(t)
   const { done } = shutDown(a)
   const keys = [1, 2, 3, 4].map((task) => runOf(task))
   const early = Promise.all(keys.map((key) => draining.shouldRun(key, 0)))
@@ -113,7 +120,7 @@ for (const [situation, size, schedulers] of [
   ['the only scheduling server drains', 2, 1],
 ] as const) {
   test(`each run finishes once while ${situation}`, async (t) => {
-    await using tc = await createPatientCluster(size)
+    await using tc = await createSteadyCluster(size)
     const finished: number[] = []
     const serve = async (cluster: Cluster): Promise<void> => {
       const coordinator = runCoordinator(cluster, { noOverlap: true })
@@ -133,7 +140,7 @@ for (const [situation, size, schedulers] of [
 }
 
 test('during a shutdown, a running job keeps its lock and can update the state, and no new job starts', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.running as [Cluster, Cluster]
   const [draining, staying] = [runCoordinator(a, { noOverlap: true }), runCoordinator(b, { noOverlap: true })]
   t.true(await draining.shouldRun(runOf('sync'), 0))
@@ -150,7 +157,7 @@ test('during a shutdown, a running job keeps its lock and can update the state, 
 })
 
 test('a leader steps down after the last request, while the shutdown still waits for a job', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.running as [Cluster, Cluster]
   const [closing, request, checkpoint] = [gate(), gate(), gate()]
   const steps: string[] = []
@@ -187,7 +194,7 @@ test('a leader steps down after the last request, while the shutdown still waits
 })
 
 test('a shutdown aborts the locks from before a running job, and spares those of the job', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.running as [Cluster, Cluster]
   const granted = gate()
   const consumer = a.lock('consumer', async ({ signal }) => {
@@ -216,7 +223,7 @@ test.serial('in a container with a grace period of 10 s, jobs get 8 s unless tim
     process.env = env
   })
   const jobTimeoutMs = async (variables: object, options?: ShutdownOptions): Promise<number[]> => {
-    await using tc = await createPatientCluster(1)
+    await using tc = await createSteadyCluster(1)
     const [a] = tc.running as [Cluster]
     const timeouts: number[] = []
     internalsOf(a).schedulers.push({ drain: async (ms) => void timeouts.push(ms), busySince: () => 0 })
@@ -231,7 +238,7 @@ test.serial('in a container with a grace period of 10 s, jobs get 8 s unless tim
 })
 
 test('a server whose leave waits for a leader claims no run', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.running as [Cluster, Cluster]
   const work = gate()
   const election = a.lead('poller', () => work.opened)
@@ -245,7 +252,7 @@ test('a server whose leave waits for a leader claims no run', async (t) => {
 
 test('a shutdown warns of a job that outlasts timeoutMs, and leaves', async (t) => {
   const warnings: object[] = []
-  await using tc = await createPatientCluster(1, { logger: { warn: (fields) => warnings.push(fields) } })
+  await using tc = await createSteadyCluster(1, { logger: { warn: (fields) => warnings.push(fields) } })
   const [a] = tc.running as [Cluster]
   const coordinator = runCoordinator(a, { noOverlap: true })
   t.true(await coordinator.shouldRun(runOf('backup'), 0))

@@ -25,6 +25,7 @@ import { type InstrumentOptions, instrument } from '../../ts/integrations/opente
 import { CONTEXT_TOPIC } from '../../ts/messages/envelope.js'
 import { presence } from '../../ts/presence/index.js'
 import { faults } from '../../ts/testing.js'
+import { startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 // The SDK is global, so the tests run serially.
@@ -45,7 +46,7 @@ async function start(
   const all: Cluster[] = []
   for (let n = 0; n < count; n++) {
     const seeds = all.slice(0, 1).map(({ self }) => self.address)
-    const cluster = await Cluster.start({ name: `m${n}`, seeds, tags: { n: String(n) }, ...options })
+    const cluster = await startSteadyMember({ name: `m${n}`, seeds, tags: { n: String(n) }, ...options })
     t.teardown(() => cluster.stop())
     instrument(cluster, how)
     all.push(cluster)
@@ -430,7 +431,7 @@ test('background work adds no span to the trace of the request that started it',
   await until(() => presence(b).count('room') > 0)
   exporter.reset()
 
-  await using c = await Cluster.start({ name: 'm2', seeds: [a.self.address] })
+  await using c = await startSteadyMember({ name: 'm2', seeds: [a.self.address] })
   await Promise.all([users(c).get('first'), presence(c).ready])
   presence(c).add('room', 'bob')
   await until(() => presence(a).count('room') > 1)

@@ -6,8 +6,8 @@ import type { Cluster } from '../../ts/index.js'
 import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 
 type Listener = (message: Message, done: () => void) => void
 
@@ -25,7 +25,7 @@ const next = (emitter: HearsayEmitter, topic: string): Promise<Message> =>
 staggerTests()
 
 test('a GraphQL subscription receives events from all servers', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayPubSub(cluster)) as [HearsayPubSub, HearsayPubSub]
   const schema = buildSchema(`type Query { ok: Boolean } type Subscription { said(to: ID!): String }`)
   const rootValue = { said: ({ to }: { to: string }) => a.asyncIterableIterator([`said ${to}`, 'said']) }
@@ -44,7 +44,7 @@ test('a GraphQL subscription receives events from all servers', async (t) => {
 })
 
 test('HearsayPubSub preserves dates and bytes, isolates names, and rejects invalid triggers', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [one, two] = tc.clusters as [Cluster, Cluster]
   const [a, b] = [new HearsayPubSub(one), new HearsayPubSub(two)]
   const other = new HearsayPubSub(one, { name: 'other' })
@@ -74,7 +74,7 @@ test('an event that a subscriber publishes does not overtake the current event',
 })
 
 test('HearsayPubSub accepts long triggers, rejects patterns, and types its payloads', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayPubSub<Record<string, number>>(cluster)) as [
     HearsayPubSub<Record<string, number>>,
     HearsayPubSub<Record<string, number>>,
@@ -106,7 +106,7 @@ test('HearsayPubSub accepts long triggers, rejects patterns, and types its paylo
 })
 
 test('HearsayEmitter delivers each message once and in order to the listeners of all members', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsayEmitter(cluster)) as [HearsayEmitter, HearsayEmitter]
   const received: unknown[][] = [[], []]
   for (const [i, emitter] of [a, b].entries()) {
@@ -123,7 +123,7 @@ test('HearsayEmitter delivers each message once and in order to the listeners of
 })
 
 test('HearsayEmitter delivers messages that exceed the broadcast limit, in order', async (t) => {
-  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
+  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [a, b] = tc.clusters.map((cluster) => new HearsayEmitter(cluster)) as [HearsayEmitter, HearsayEmitter]
   const received: unknown[] = []
   b.on('t', ({ payload }, done) => {
@@ -139,7 +139,7 @@ test('HearsayEmitter delivers messages that exceed the broadcast limit, in order
 })
 
 test('a closed HearsayEmitter receives nothing, and emit() passes errors to its callback', async (t) => {
-  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
+  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [a, b] = tc.clusters.map((cluster) => new HearsayEmitter(cluster)) as [HearsayEmitter, HearsayEmitter]
   const third = new HearsayEmitter(tc.clusters[1] as Cluster)
   b.on('#', () => t.fail())

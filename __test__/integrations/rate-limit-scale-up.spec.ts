@@ -1,23 +1,18 @@
-import test, { type ExecutionContext } from 'ava'
-import { performance } from '../../ts/common/timers.js'
+import test from 'ava'
 import { type Cluster, HearsayError } from '../../ts/index.js'
 import type { Count, CountRequest } from '../../ts/integrations/rate-limit/counts.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
-import { responsivenessOf, roundTripsOf } from '../../ts/internals.js'
+import { responsivenessOf } from '../../ts/internals.js'
 import type { TestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { slowClock } from '../support/slow-clock.js'
+import { createSteadyCluster, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
-/** A long timeout, because busy machines respond slowly. */
-const PATIENT = { timeoutMs: 60_000 }
 const HIT = { act: 'add', windowMs: 600_000, max: 0, over: 'nothing' }
 
 const spaceOf = (cluster: Cluster) => cluster.namespace('rate-limit', { codec: 'json' })
 
 function storeOf(cluster: Cluster): HearsayStore {
-  roundTripsOf(cluster).timeoutMs = () => PATIENT.timeoutMs
-  // On a busy machine, the shared event loop can be reported as blocked.
-  responsivenessOf(cluster).report = () => undefined
   const store = new HearsayStore(cluster)
   store.init({ windowMs: HIT.windowMs })
   return store
@@ -26,20 +21,6 @@ function storeOf(cluster: Cluster): HearsayStore {
 function keyOwnedBy(cluster: Cluster, ...owners: string[]): string {
   const ring = cluster.ring()
   for (let n = 0; ; n++) if (`${ring.owners(`key ${n}`, owners.length)}` === `${owners}`) return `key ${n}`
-}
-
-/** Keeps limiters new, however slowly the test runs. Returns a function that skips a minute. */
-function slowClock(t: ExecutionContext): () => void {
-  const { now } = performance
-  const start = now()
-  let skippedMs = 0
-  performance.now = () => start + skippedMs + (now() - start) / 100
-  t.teardown(() => {
-    performance.now = now
-  })
-  return () => {
-    skippedMs += 60_000
-  }
 }
 
 /** Adds a server whose event loop seems busy: hits time out, and probes and announcements stay unanswered. */
@@ -68,7 +49,7 @@ async function addBusyServer(tc: TestCluster) {
 }
 
 test.serial('hits neither wait for a server that is loading its application, nor get lost', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const { added, store, link, key } = await addBusyServer(tc)
   for (const count of [1, 2]) t.is((await store.increment(key)).totalHits, count)
   t.is(link.timedOutHits, 0)
@@ -79,7 +60,7 @@ test.serial('hits neither wait for a server that is loading its application, nor
 })
 
 test.serial('a new server that stays silent is reported, and gets its keys once it answers', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const { old, added, store, link, key } = await addBusyServer(tc)
   link.timeOutProbe()
   await new Promise(setImmediate)
@@ -94,7 +75,7 @@ test.serial('a new server that stays silent is reported, and gets its keys once 
 })
 
 test.serial('a limiter is announced before the rest of the synchronous setup', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [added] = tc.clusters as [Cluster]
   const space = spaceOf(added)
   const sent: unknown[] = []
@@ -107,7 +88,7 @@ test.serial('a limiter is announced before the rest of the synchronous setup', a
 test.serial(
   'a limiter that is announced but still busy gets no hits, but the counts of a leaver',
   async (t) => {
-    await using tc = await createPatientCluster(1)
+    await using tc = await createSteadyCluster(1)
     const { old, added, store, link, key } = await addBusyServer(tc)
     await spaceOf(added).request('m0', 'count', { ...HIT, key: '', isOpening: true }, PATIENT)
     await store.increment(key)
@@ -121,7 +102,7 @@ test.serial(
 )
 
 test.serial('a hit for an unresponsive new owner counts once', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [former, owner, unaware] = tc.clusters as [Cluster, Cluster, Cluster]
   const key = keyOwnedBy(former, 'm1')
   slowClock(t)
@@ -135,7 +116,7 @@ test.serial('a hit for an unresponsive new owner counts once', async (t) => {
 })
 
 test.serial('hits from a server that is unaware of the new owner follow their key', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [former, owner, unaware] = tc.clusters as [Cluster, Cluster, Cluster]
   const key = keyOwnedBy(former, 'm1')
   const skipMinute = slowClock(t)
@@ -154,7 +135,7 @@ test.serial('hits from a server that is unaware of the new owner follow their ke
 
 for (const ageMs of [100, 60_000]) {
   test.serial(`one of two new servers fetches a count from a server that is ${ageMs} ms older`, async (t) => {
-    await using tc = await createPatientCluster(3)
+    await using tc = await createSteadyCluster(3)
     const [old, owner, other] = tc.clusters as [Cluster, Cluster, Cluster]
     slowClock(t)
     spaceOf(old).respond('count', () => ({ hits: 4, leftMs: HIT.windowMs }))

@@ -11,10 +11,9 @@ import {
   type ClusterWideAdapter,
   createAdapter,
 } from '../../ts/integrations/socket-io.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** No server times out during a test, so only member events can remove one. */
@@ -111,7 +110,7 @@ test('two processes exchange ordered messages and acknowledgements, and stop wai
 })
 
 test('namespaces with any name are isolated, and close() removes the listeners of an adapter', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const before = a.listenerCount('memberDied')
   const [[near], [far, port]] = await Promise.all([server(t, a), server(t, b)])
@@ -134,7 +133,7 @@ test('namespaces with any name are isolated, and close() removes the listeners o
 })
 
 test('serverCount() follows a partition, a pause, a crash and a restart under the same name', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[near], [far, port]] = await Promise.all([server(t, a), server(t, b)])
   await client(t, port)
@@ -168,7 +167,7 @@ for (const [what, restarts] of [
 ] as const) {
   test(`requests do not wait for a ${what} server whose last broadcast arrives late`, async (t) => {
     // A member declares others dead only with a witness, so each side of the partition has two.
-    await using tc = await createTestCluster(4)
+    await using tc = await createSteadyCluster(4, DEFAULT_DETECTION)
     const started = await Promise.all(tc.clusters.slice(0, 3).map((cluster) => server(t, cluster)))
     const [[a, port], [b, otherPort], [c]] = started as [[Server, number], [Server, number], [Server, number]]
     await untilServerCount(3, a, b, c)
@@ -199,7 +198,7 @@ for (const [what, leave] of [
   ['whose server closes', async (io: Server) => io.close()],
 ] as const) {
   test(`a client ${what} reconnects to another server and receives its missed packets`, async (t) => {
-    await using tc = await createTestCluster(3)
+    await using tc = await createSteadyCluster(3)
     const options = { connectionStateRecovery: { maxDisconnectionDuration: 600_000 } }
     const started = await Promise.all(tc.clusters.map((cluster) => server(t, cluster, options)))
     const [[a, from], [b, to], [c]] = started as [[Server, number], [Server, number], [Server, number]]
@@ -259,7 +258,7 @@ const PLACES = [
 ] as const
 for (const [where, places] of PLACES) {
   test(`a client that receives nothing between reconnects is recovered each time, with ${where}`, async (t) => {
-    await using tc = await createTestCluster(Math.max(...places) + 1)
+    await using tc = await createSteadyCluster(Math.max(...places) + 1)
     const options = { connectionStateRecovery: { maxDisconnectionDuration: 600_000 } }
     const started = await Promise.all(places.map((at) => server(t, tc.clusters[at] as Cluster, options)))
     const [a, b, c] = started as [[Server, number], [Server, number], [Server, number]]
@@ -288,7 +287,7 @@ for (const [where, places] of PLACES) {
 }
 
 test('fetchSockets() splits a response that exceeds the message size limit', async (t) => {
-  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 5_000 } })
+  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 5_000 } })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [[near], [far, port]] = await Promise.all([server(t, a), server(t, b)])
   far.on('connection', (socket) => {
@@ -302,7 +301,7 @@ test('fetchSockets() splits a response that exceeds the message size limit', asy
 })
 
 test('a client is recovered when its last packet came from a server without recovery', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [io, port] = await server(t, a, { connectionStateRecovery: {} })
   const emitter = new Server({ adapter: createAdapter(b, SLOW) })
@@ -324,7 +323,7 @@ test('a client is recovered when its last packet came from a server without reco
 })
 
 test('an oversized broadcast warns once, and still reaches the local clients', async (t) => {
-  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
+  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [io, port] = await server(t, tc.clusters[0] as Cluster)
   const socket = await client(t, port)
   const warnings: Error[] = []
@@ -347,7 +346,7 @@ test('an oversized broadcast warns once, and still reaches the local clients', a
 })
 
 test('a client is recovered if it reconnects before its old server notices the disconnect', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const options = { connectionStateRecovery: {} }
   const [[a, from], [b, to]] = (await Promise.all(
     tc.clusters.map((cluster) => server(t, cluster, options)),
@@ -384,7 +383,7 @@ test('a client is recovered if it reconnects before its old server notices the d
 })
 
 test.serial('a room broadcast goes only to the servers that have clients in the room', async (t) => {
-  await using tc = await createPatientCluster(6)
+  await using tc = await createSteadyCluster(6)
   const started = await Promise.all(tc.clusters.map((cluster) => server(t, cluster)))
   const [[near], [far, port], ...rest] = started as [
     [Server, number],
@@ -408,7 +407,7 @@ test.serial('a room broadcast goes only to the servers that have clients in the 
   await emitTo('a', 0)
   await tc.clusters[1]?.broadcast('barrier').reached()
   // Grace periods grow with the measured round trip, which is long on a busy machine.
-  advanceClock(t, 20_000)
+  advanceClock(t, 60_000)
 
   const delivered = (): number[] => tc.clusters.map((cluster) => cluster.metrics().messages.delivered)
   const before = delivered()
@@ -459,7 +458,7 @@ test.serial('a room broadcast goes only to the servers that have clients in the 
   const { id = '' } = socket
   const gone = once(recovering.of('/').sockets.get(id) as never, 'disconnect')
   // Ends the grace period in which all packets go to all servers anyway.
-  advanceClock(t, 20_000)
+  advanceClock(t, 60_000)
   const missed = once(socket as never, 'missed')
   socket.io.engine.close()
   await gone

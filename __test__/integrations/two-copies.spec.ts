@@ -23,8 +23,8 @@ import { HearsayEvents } from '../../ts/integrations/pubsub.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { leaveNow } from '../../ts/operation/leave-now.js'
 import { presence } from '../../ts/presence/index.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const load = (entry: string) => createRequire(import.meta.url)(`../../dist/${entry}.cjs`)
@@ -71,7 +71,7 @@ test('events that one copy publishes reach the subscribers of another', async (t
 })
 
 test('copies share a cache although each has its own load function', async (t) => {
-  await using cluster = await Cluster.start()
+  await using cluster = await startSteadyMember()
   const users = cache(cluster, 'users', { ttlMs: 60_000, load: (key) => `user ${key}` })
   const same = copy.cache(cluster, 'users', { ttlMs: 60_000, load: (key) => `user ${key}` })
   t.is(same, users)
@@ -88,8 +88,8 @@ test('copies share presence and counters', async (t) => {
 })
 
 test('counters of another copy can be exposed, and are flushed when the process exits', async (t) => {
-  await using seed = await Cluster.start()
-  await using cluster = await Cluster.start({ seeds: [seed.self.address] })
+  await using seed = await startSteadyMember()
+  await using cluster = await startSteadyMember({ seeds: [seed.self.address] })
   await cluster.ready({ members: 2 })
   const views = copy.counters(cluster, 'views', { expose: true })
   views.add('page', 2)
@@ -138,7 +138,7 @@ test('instanceof recognizes the errors of another copy, and still distinguishes 
 })
 
 test('Socket.IO servers of two copies find each other and a server of another member', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const options = { requestsTimeout: 60_000, heartbeatTimeout: 600_000 }
   const adapters = [createAdapter(a, options), copy.createAdapter(a, options), createAdapter(b, options)]
@@ -190,7 +190,7 @@ test('MQTT brokers of two copies get each message once, also with an emitter of 
 })
 
 test('Hocuspocus servers of two copies share a document with each other and with another member', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const open = async (Documents: typeof HearsayDocuments, cluster: Cluster) => {
     const extensions = [new Documents(cluster, hocuspocus, { timeoutMs: 60_000 })]

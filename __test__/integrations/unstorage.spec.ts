@@ -4,9 +4,8 @@ import { createStorage, type Storage } from 'unstorage'
 import { type Cache, cache } from '../../ts/cache/index.js'
 import { Cluster } from '../../ts/index.js'
 import { type DriverOptions, hearsayDriver } from '../../ts/integrations/unstorage.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { catchUpAfterFallback, createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** The driver options for each kind of backing store. */
@@ -18,14 +17,13 @@ const PLACES: Readonly<Record<string, (cluster: Cluster) => DriverOptions>> = {
 
 for (const [place, options] of Object.entries(PLACES)) {
   test(`items written on one server are visible on all: ${place}`, async (t) => {
-    await using tc = await createPatientCluster(3)
+    await using tc = await createSteadyCluster(3)
     const all = tc.clusters.map((cluster) => createStorage({ driver: hearsayDriver(options(cluster)) }))
     const [a, b, c] = all as [Storage, Storage, Storage]
     await a.setItem('users:1', { name: 'Ann' })
     await b.setItem('users:2', 'Bob')
     await c.setItem('pages:home', 7)
     await a.setItemRaw('bytes', Buffer.from([0, 255, 10]))
-    await catchUpAfterFallback(tc)
     for (const storage of all) {
       t.deepEqual(await storage.getItem('users:1'), { name: 'Ann' })
       t.deepEqual((await storage.getKeys()).sort(), ['bytes', 'pages:home', 'users:1', 'users:2'])
@@ -35,11 +33,9 @@ for (const [place, options] of Object.entries(PLACES)) {
       t.deepEqual(Buffer.from((await storage.getItemRaw('bytes')) as Uint8Array), Buffer.from([0, 255, 10]))
     }
     await b.removeItem('pages:home')
-    await catchUpAfterFallback(tc)
     t.deepEqual(await Promise.all(all.map((storage) => storage.hasItem('pages:home'))), [false, false, false])
     t.is((await a.getKeys()).length, 3)
     await c.clear()
-    await catchUpAfterFallback(tc)
     t.deepEqual(await Promise.all(all.map((storage) => storage.getKeys())), [[], [], []])
     await a.setItem('short', 1, { ttl: 0.05 })
     await until(async () => !(await b.hasItem('short')))
@@ -50,7 +46,7 @@ for (const [place, options] of Object.entries(PLACES)) {
 staggerTests()
 
 test('watch() reports the changes of other servers until it is stopped', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters.map((cluster) => createStorage({ driver: hearsayDriver({ cluster }) })) as [
     Storage,
     Storage,
@@ -63,14 +59,13 @@ test('watch() reports the changes of other servers until it is stopped', async (
   t.deepEqual(received, ['update x', 'remove x'])
   await end()
   await a.setItem('y', 1)
-  await catchUpAfterFallback(tc)
   t.is(await b.getItem('y'), 1)
   t.is(received.length, 2)
 })
 
 for (const [place, options] of Object.entries(PLACES)) {
   test(`keys and TTLs of any length work: ${place}`, async (t) => {
-    await using tc = await createTestCluster(1)
+    await using tc = await createSteadyCluster(1)
     const driver = hearsayDriver(options(tc.clusters[0] as Cluster))
     const storage = createStorage({ driver })
     const base = `pages:${'a'.repeat(57)}${'😀'.repeat(600)}`
@@ -87,7 +82,7 @@ for (const [place, options] of Object.entries(PLACES)) {
 }
 
 test('a key within the limit is stored unchanged, and the quota and default TTL apply', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const driver = hearsayDriver({ cluster, quota: { entriesMax: 2 }, ttl: 0.05 })
   const [fits, over] = ['k'.repeat(486), 'k'.repeat(487)]
@@ -99,7 +94,7 @@ test('a key within the limit is stored unchanged, and the quota and default TTL 
 })
 
 test('an item with a TTL of null or 0 does not get the default TTL', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const ttls: unknown[] = []
   const recorder = {
@@ -131,7 +126,7 @@ test('getItem() waits for the join when the seeds resolve slowly', async (t) => 
 })
 
 test.serial('a watcher that throws is reported, and receives later changes until dispose()', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const thrown: string[] = []
   process.setUncaughtExceptionCaptureCallback((error) => thrown.push((error as Error).message))

@@ -6,22 +6,23 @@ import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, OUTLASTS_STALL_MS, PATIENT, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 staggerTests()
 
 test('peers see and reach the advertise address', async (t) => {
-  await using a = await Cluster.start({ name: 'a', profile: 'local' })
+  await using a = await startSteadyMember({ name: 'a', profile: 'local' })
   const free = await freePort()
   const advertise = `127.0.0.1:${free}`
-  await using b = await Cluster.start({
+  await using b = await startSteadyMember({
     name: 'b',
     profile: 'local',
     bind: `0.0.0.0:${free}`,
     advertise,
     seeds: [a.self.address],
   })
-  await a.waitFor({ members: 2, timeoutMs: 10_000 })
+  await a.waitFor({ members: 2, timeoutMs: 60_000 })
   t.is(b.self.address, advertise)
   t.is(a.member('b')?.address, advertise)
   await a.send('b', 'jobs', 1)
@@ -138,8 +139,8 @@ test('health() reports a silent seed and a stop, and recovers after a join', asy
   t.like(b.health(), { healthy: false, live: true, ready: true })
   t.is(b.metrics().healthy, 0)
   await using again = await Cluster.start({ name: 'c', profile: 'local' })
-  await b.join([again.self.address])
-  await b.waitFor({ members: 2, timeoutMs: 10_000 })
+  await b.join([again.self.address], PATIENT)
+  await b.waitFor({ members: 2, timeoutMs: 60_000 })
   t.true(b.health().healthy)
   const stopping = b.stop()
   t.false(b.health().healthy)
@@ -148,21 +149,21 @@ test('health() reports a silent seed and a stop, and recovers after a join', asy
 })
 
 test('join() merges two clusters even if some seeds are dead', async (t) => {
-  await using one = await createTestCluster(2)
+  await using one = await createSteadyCluster(2, { joinTimeoutMs: OUTLASTS_STALL_MS })
   await using other = await createTestCluster(2, (i) => ({ name: `o${i}` }))
   const [a] = one.clusters as [Cluster]
   const [b] = other.clusters as [Cluster]
   const failed = once(a, 'seedFailed') as Promise<[{ seed: string }]>
   await a.join(['127.0.0.1:9', b.self.address])
   const all = [...one.clusters, ...other.clusters]
-  await Promise.all(all.map((cluster) => cluster.waitFor({ members: 4, timeoutMs: 20_000 })))
+  await Promise.all(all.map((cluster) => cluster.waitFor({ members: 4, timeoutMs: 60_000 })))
   t.is((await failed)[0].seed, '127.0.0.1:9')
   await t.throwsAsync(a.join('127.0.0.1:9' as never), { code: 'ERR_HEARSAY_OPTION' })
   await a.join([])
 })
 
 test('updateTags() replaces all tags on every member, and changes nothing if they are invalid', async (t) => {
-  await using tc = await createTestCluster(3, { tags: { role: 'api', zone: 'x' } })
+  await using tc = await createSteadyCluster(3, { tags: { role: 'api', zone: 'x' } })
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   const heard = [b, c].map((cluster) => once(cluster, 'memberUpdated') as Promise<Member[]>)
   await a.updateTags({ zone: 'y' })
@@ -188,7 +189,7 @@ test('a custom codec applies to state, broadcasts, direct messages, queries and 
         typeof v === 'string' && /^\d+n$/.test(v) ? BigInt(v.slice(0, -1)) : v,
       ),
   }
-  await using tc = await createTestCluster(2, { codec })
+  await using tc = await createSteadyCluster(2, { codec })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const received: unknown[] = []
   const heard = new Promise<void>((resolve) => {

@@ -5,6 +5,7 @@ import { Cluster, type ClusterEvent, HearsayError, type Member } from '../../ts/
 import { createTestCluster } from '../../ts/testing.js'
 import { freeAddress } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
+import { startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 staggerTests()
@@ -44,8 +45,8 @@ test('two members join and see each other, and one sees the other leave', async 
   const a = await Cluster.start({ name: 'a', profile: 'local' })
   const b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
   await Promise.all([
-    a.waitFor({ members: 2, timeoutMs: 10_000 }),
-    b.waitFor({ members: 2, timeoutMs: 10_000 }),
+    a.waitFor({ members: 2, timeoutMs: 60_000 }),
+    b.waitFor({ members: 2, timeoutMs: 60_000 }),
   ])
   t.deepEqual(
     a.members().map(({ name }) => name),
@@ -152,11 +153,11 @@ test('a member without peers calls the seed function and resolves seed names aga
 })
 
 test('join() and updateTags() work after start', async (t) => {
-  await using a = await Cluster.start({ name: 'a', profile: 'local' })
-  await using b = await Cluster.start({ name: 'b', profile: 'local' })
+  await using a = await startSteadyMember({ name: 'a', profile: 'local' })
+  await using b = await startSteadyMember({ name: 'b', profile: 'local' })
   await t.throwsAsync(b.join(['nowhere']), { code: 'ERR_HEARSAY_OPTION', message: /^seeds\[0\]/ })
   await b.join([a.self.address])
-  await a.waitFor({ members: 2, timeoutMs: 10_000 })
+  await a.waitFor({ members: 2, timeoutMs: 60_000 })
   const updated = once(a, 'memberUpdated') as Promise<Member[]>
   await b.updateTags({ role: 'api', draining: 'yes' })
   t.deepEqual(b.self.tags, { role: 'api', draining: 'yes' })
@@ -184,7 +185,7 @@ test('a new member with a name that is in use fails to start, or stops once it d
   await using a = await Cluster.start({ name: 'twin', profile: 'local' })
   const seeds = [a.self.address]
   try {
-    const b = await Cluster.start({ name: 'twin', profile: 'local', seeds, joinTimeoutMs: 10_000 })
+    const b = await Cluster.start({ name: 'twin', profile: 'local', seeds, joinTimeoutMs: 60_000 })
     const [other] = (await once(b, 'nameConflict')) as Member[]
     t.is(other?.id, a.self.id)
     await b.stop()
@@ -214,7 +215,7 @@ test('a name conflict found after start stops the older member, and its calls re
 test('the signal aborts start(), and stops the member if it aborts later', async (t) => {
   await t.throwsAsync(Cluster.start({ signal: AbortSignal.abort('early') }), { name: 'AbortError' })
   const during = new AbortController()
-  const starting = Cluster.start({ seeds: ['127.0.0.1:9'], signal: during.signal })
+  const starting = Cluster.start({ seeds: ['127.0.0.1:9'], signal: during.signal, joinTimeoutMs: 60_000 })
   setImmediate(() => during.abort('now'))
   t.is((await t.throwsAsync(starting, { name: 'AbortError' }))?.cause, 'now')
 
@@ -288,7 +289,7 @@ test('events() yields member events, rejects on abort and ends with the cluster'
   const aborting = t.throwsAsync(a.events({ signal: control.signal }).next(), { name: 'AbortError' })
   control.abort()
   const b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
-  await a.waitFor({ members: 2, timeoutMs: 10_000 })
+  await a.waitFor({ members: 2, timeoutMs: 60_000 })
   await b.leave()
   await aborting
   await until(() => seen.some(({ type }) => type === 'memberLeft'))
@@ -337,7 +338,7 @@ test('binding a public address without keys logs one warning', async (t) => {
   t.is(warnings.filter((message) => /without encryption keys/.test(message)).length, 1)
 })
 
-test('heartbeats continue while the event loop is blocked', async (t) => {
+test.serial('heartbeats continue while the event loop is blocked', async (t) => {
   const detector = { heartbeatIntervalMs: 100, patienceMs: 300, minStdDevMs: 10 }
   await using tc = await createTestCluster(3, { failureDetector: detector })
   await until(() =>
@@ -345,8 +346,7 @@ test('heartbeats continue while the event loop is blocked', async (t) => {
       cluster.members().every(({ name }) => name === cluster.self.name || (cluster.phi(name) ?? 0) > 0),
     ),
   )
-  const end = performance.now() + 3_000
-  while (performance.now() < end);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000)
   await until(() => tc.clusters.every((cluster) => cluster.metrics().js.blockedMs > 2_000))
   for (const cluster of tc.clusters) {
     t.is(cluster.size, 3)

@@ -1,6 +1,7 @@
 import test from 'ava'
 import type { ClusterOptions } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const variants: Record<string, NonNullable<ClusterOptions['gossip']>> = {
@@ -10,13 +11,15 @@ const variants: Record<string, NonNullable<ClusterOptions['gossip']>> = {
   'Demers, blind and coin': { rumor: { feedback: false, loss: 'coin', k: 2 } },
 }
 
+staggerTests()
+
 for (const [name, gossip] of Object.entries(variants)) {
   test(`a cluster converges in gossip mode ${name}`, async (t) => {
-    await using test = await createTestCluster(5, { gossip })
+    await using test = await createSteadyCluster(5, { gossip })
     const [a, b] = test.clusters
     for (let key = 0; key < 20; key++) a?.state.set(`k${key}`, { key })
     b?.state.set('b', true)
-    await test.converged({ timeoutMs: 20_000 })
+    await test.converged({ timeoutMs: 60_000 })
     for (const cluster of test.clusters) t.is(cluster.state.size, 21)
     const { idsSent = 0, recordsSent = 0 } = a?.metrics().rumors ?? {}
     t.true(gossip.mode === 'pull' ? idsSent > recordsSent : recordsSent >= 20, name)
@@ -25,14 +28,14 @@ for (const [name, gossip] of Object.entries(variants)) {
 
 test('members of different modes converge', async (t) => {
   const modes = ['push', 'pull', 'push-pull', 'pull-only', 'pull-only', 'push-pull'] as const
-  await using test = await createTestCluster(6, (i) => ({ gossip: { mode: modes[i] } }))
+  await using test = await createSteadyCluster(6, (i) => ({ gossip: { mode: modes[i] } }))
   test.clusters.forEach((cluster, i) => void cluster.state.set(`from/${i}`, i))
-  await test.converged({ timeoutMs: 20_000 })
+  await test.converged({ timeoutMs: 60_000 })
   for (const cluster of test.clusters) t.is(cluster.state.size, 6)
 })
 
 test('in pure rounds, a write moves only when one of two members starts an exchange', async (t) => {
-  await using test = await createTestCluster(2, (i) => ({
+  await using test = await createSteadyCluster(2, (i) => ({
     gossip: { flush: false, intervalMs: i === 0 ? 50 : 60_000 },
     antiEntropy: { settleMs: 60_000 },
     failureDetector: { patienceMs: 30_000 },

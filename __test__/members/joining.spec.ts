@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Problem } from '../../ts/index.js'
 import { freeAddress } from '../support/ports.mjs'
+import { PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Polls until `cluster` has a problem with `code`, and returns it. */
@@ -115,6 +116,6 @@ test('a member of another cluster that reuses the address of a dead member does 
   )
   t.is(orders.metrics().dropped.otherCluster, 1)
   // An explicit `join` does merge the two clusters.
-  await orders.join([mail.self.address])
+  await orders.join([mail.self.address], PATIENT)
   await Promise.all([orders, mail, reused].map((c) => c.waitFor({ members: 3 })))
 })

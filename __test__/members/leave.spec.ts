@@ -8,9 +8,9 @@ import { type Answer, Cluster } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
@@ -22,7 +22,7 @@ async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
 staggerTests()
 
 test('a leaving member answers the queries it has accepted, and gets no new ones', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   const [work, asked] = [gate(), gate()]
   c.respond('work', async () => {
@@ -54,7 +54,7 @@ test('a leaving member answers the queries it has accepted, and gets no new ones
 })
 
 test('a pending call ends when its target leaves', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const asked = gate()
   b.respond('work', () => {
@@ -75,7 +75,7 @@ test('a pending call ends when its target leaves', async (t) => {
 })
 
 test('a pending call ends when its target dies', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const [a] = tc.clusters as [Cluster]
   tc.clusters[2]?.respond('work', () => new Promise(() => {}))
   const long = { timeoutMs: 600_000 }
@@ -93,7 +93,7 @@ test('a pending call ends when its target dies', async (t) => {
 })
 
 test('spread also counts a member that starts after another one has died', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const [a] = tc.clusters as [Cluster]
   tc.isolate(1)
   a.state.set('k', 1)
@@ -105,7 +105,7 @@ test('spread also counts a member that starts after another one has died', async
 })
 
 test('leave() delivers earlier broadcasts even over slow streams', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const heard: unknown[] = []
   b.subscribe('news', (n) => heard.push(n))
@@ -120,7 +120,7 @@ test('leave() delivers earlier broadcasts even over slow streams', async (t) => 
 })
 
 test('leave() rejects a pending spread() with ERR_HEARSAY_STOPPED', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a] = tc.clusters as [Cluster]
   a.state.set('k', 1)
   const waits = t.throwsAsync(a.state.spread('k', { others: 2, timeoutMs: 600_000 }))
@@ -146,7 +146,7 @@ async function leaveWhileResponding(leaver: Cluster, caller: Cluster) {
 }
 
 test('a responder that writes after its member has announced the leave waits for every other member', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const finish = await leaveWhileResponding(b, a)
   const acknowledged = () => b.metrics().talk.seenReceived
@@ -160,7 +160,7 @@ test('a responder that writes after its member has announced the leave waits for
 })
 
 test('a leaving member does not wait for a member that has left after it', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   const finish = await leaveWhileResponding(b, a)
   await until(() => c.size === 2)
@@ -175,7 +175,7 @@ test('a leaving member does not wait for a member that has left after it', async
 test.serial(
   'leave() replicates large values, the write backlog and the late writes of responders',
   async (t) => {
-    await using tc = await createPatientCluster(2)
+    await using tc = await createSteadyCluster(2)
     const [a, b] = tc.clusters as [Cluster, Cluster]
     const [asked, left] = [gate(), once(a, 'memberLeft')]
     const large = 'x'.repeat(300_000)
@@ -209,7 +209,7 @@ test('a leave that times out logs the number of unacknowledged writes', async (t
 })
 
 test('calls that wait for readiness, members or seeds settle immediately during a leave', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   await b.ready({ timeoutMs: 60_000 })
   const [asked, left] = [gate(), once(a, 'memberLeft')]
@@ -254,7 +254,7 @@ test('leave() works even if its options include a signal', async (t) => {
 })
 
 test.serial('calls do not decode the records of members that have left', async (t) => {
-  await using one = await Cluster.start({ name: 'one' })
+  await using one = await startSteadyMember({ name: 'one' })
   const seeds = [one.self.address]
   for (let n = 0; n < 5; n++) await (await Cluster.start({ name: `gone-${n}`, seeds })).leave()
   await until(() => one.size <= 1)

@@ -9,6 +9,7 @@ import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { Joining } from '../../ts/members/joining.js'
 import { freeAddress } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
+import { PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 staggerTests()
@@ -29,9 +30,9 @@ test('a member without seeds is ready immediately, and emits ready once', async 
   await using a = await Cluster.start({ name: 'a' })
   const emitted: string[] = []
   a.on('ready', (self) => emitted.push(self.name))
-  await a.ready({ timeoutMs: 5_000 })
+  await a.ready({ timeoutMs: 60_000 })
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
-  await b.ready({ members: 2, timeoutMs: 10_000 })
+  await b.ready({ members: 2, timeoutMs: 60_000 })
   t.deepEqual(emitted, ['a'])
   await t.throwsAsync(a.ready({ members: 3, timeoutMs: 20 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
@@ -63,7 +64,7 @@ test('a restarted only seed has the state of its peers once it is ready with the
 test('a first member is ready if its seed function lists no other member', async (t) => {
   const listed = new Set<string>()
   await using a = await Cluster.start({ name: 'a', seeds: async () => [...listed] })
-  await a.ready({ timeoutMs: 5_000 })
+  await a.ready({ timeoutMs: 60_000 })
   listed.add(a.self.address)
   await using b = await Cluster.start({
     name: 'b',
@@ -71,7 +72,7 @@ test('a first member is ready if its seed function lists no other member', async
     joinTimeoutMs: 60_000,
   })
   t.is(b.size, 2)
-  await b.ready({ members: 2, timeoutMs: 10_000 })
+  await b.ready({ members: 2, timeoutMs: 60_000 })
 })
 
 test('a new cluster waits for bootstrapExpect members, and a running one does not', async (t) => {
@@ -222,14 +223,14 @@ test('a member whose store is too small for the state does not become ready', as
   t.true(isFull())
   // The member has synced as much as it can, which is enough for locks.
   await a.lock('key', () => 0)
-  t.is(await small.lock('key', () => 'locked', { timeoutMs: 10_000 }), 'locked')
+  t.is(await small.lock('key', () => 'locked', PATIENT), 'locked')
   await using exact = await Cluster.start({
     name: 'exact',
     profile: 'local',
     seeds,
     limits: { entriesMax: 1_000 },
   })
-  await exact.ready({ timeoutMs: 20_000 })
+  await exact.ready({ timeoutMs: 60_000 })
   t.is(exact.state.size, 1_000)
 })
 

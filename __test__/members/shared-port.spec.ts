@@ -3,7 +3,10 @@ import { Cluster } from '../../ts/index.js'
 import { seedCensusOf } from '../../ts/internals.js'
 import { child } from '../support/child.js'
 import { freePort } from '../support/ports.mjs'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
+
+staggerTests()
 
 test('workers that share a port and reach no seed are not ready, and grant no lock or claim', async (t) => {
   await using holder = await Cluster.start()

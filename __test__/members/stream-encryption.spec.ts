@@ -7,6 +7,7 @@ import { Cluster } from '../../ts/index.js'
 import { keyringOf } from '../../ts/internals.js'
 import { changeKeys } from '../../ts/operation/operator/rotation.js'
 import { portOf, startBehind, startRecorder } from '../support/recorder.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const keys = [randomBytes(32)]
@@ -33,6 +34,8 @@ function replay(stream: readonly Buffer[], port: number): Promise<number> {
     socket.resume().end(Buffer.concat(stream))
   })
 }
+
+staggerTests()
 
 test('a recorded stream contains no plaintext, and no member executes or answers its replay', async (t) => {
   let runs = 0

@@ -170,6 +170,13 @@ inVirtualTime(
   },
 )
 
+inVirtualTime('a request that every member keeps rejecting times out as busy, and has not run', async (t) => {
+  const { balancer, ask, runs } = world(1, 2, { slots: 0, deaths: 0 })
+  const error = await t.throwsAsync(balancer.request({ tags: {} }, 't', { timeoutMs: 2_000 }, ask(0)))
+  t.like(error, { code: 'ERR_HEARSAY_BUSY', mayHaveRun: false })
+  t.is(runs.size, 0)
+})
+
 inVirtualTime('a request rejected as busy during shutdown is not retried', async (t) => {
   const { balancer } = world(1, 1, { slots: 1, deaths: 0 })
   const stopped = new HearsayError('ERR_HEARSAY_STOPPED', 'the cluster has ended')

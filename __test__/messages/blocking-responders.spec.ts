@@ -2,7 +2,7 @@ import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import type { Cluster } from '../../ts/index.js'
 import { Dispatcher } from '../../ts/messages/dispatcher.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const PATIENT = { timeoutMs: 60_000 }
@@ -43,7 +43,7 @@ for (const [kind, isAsync, options] of [
   ['a responder with a queue', true, { concurrency: 1, queueMax: 100 }],
 ] as const) {
   test.serial(`${kind} sends each answer before it blocks for the next request or query`, async (t) => {
-    await using tc = await createPatientCluster(2)
+    await using tc = await createSteadyCluster(2)
     const { caller, worker, burst } = await connect(tc.clusters)
     let [queued, sent] = [0, 0]
     spy(worker, 'answerRequest', () => queued++)
@@ -72,7 +72,7 @@ for (const [kind, isAsync, options] of [
 for (const awaitsFirst of [false, true]) {
   const when = awaitsFirst ? 'after an await' : 'immediately'
   test.serial(`an overloaded responder that blocks ${when} rejects the surplus first`, async (t) => {
-    await using tc = await createPatientCluster(2)
+    await using tc = await createSteadyCluster(2)
     const { worker, burst } = await connect(tc.clusters)
     let answers = 0
     spy(worker, 'answerRequest', () => answers++)
@@ -90,7 +90,7 @@ for (const awaitsFirst of [false, true]) {
 }
 
 test.serial('a member that stops during a slow burst runs no further responder', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const { caller, worker, burst } = await connect(tc.clusters)
   const handled: unknown[] = []
   let stopped: Promise<void> | undefined

@@ -4,10 +4,9 @@ import test from 'ava'
 import { Cluster, type Lagged } from '../../ts/index.js'
 import { Flusher } from '../../ts/messages/flusher.js'
 import type { NativeCluster } from '../../ts/native.js'
-import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** For waits that must succeed. On a loaded machine, the default timeout can pass first. */
@@ -16,7 +15,7 @@ const patient = { timeoutMs: 60_000 }
 staggerTests()
 
 test.serial('every member, including the sender, receives each broadcast once and in order', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   const heard = tc.clusters.map(() => [] as string[])
   for (const [i, cluster] of tc.clusters.entries()) {
     cluster.subscribe('t', (payload, { from }) => heard[i]?.push(`${from}:${payload}`))
@@ -47,7 +46,7 @@ test.serial('every member, including the sender, receives each broadcast once an
 })
 
 test('each handler receives only the broadcasts sent while it is subscribed', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   await a.broadcast('t', 'before').reached(patient)
   const heard: string[] = []
@@ -67,14 +66,14 @@ test('each handler receives only the broadcasts sent while it is subscribed', as
 })
 
 test('reached() counts the members that received a broadcast, and resolves on timeout', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a] = tc.clusters as [Cluster]
   t.deepEqual(await a.broadcast('t', 1).reached(patient), { members: 3, of: 3 })
   tc.isolate(2)
   const sent = a.broadcast('t', 2)
   const began = performance.now()
-  t.deepEqual(await sent.reached({ timeoutMs: 700 }), { members: 2, of: 3 })
-  t.true(performance.now() - began >= 690)
+  t.deepEqual(await sent.reached({ timeoutMs: OUTLASTS_STALL_MS }), { members: 2, of: 3 })
+  t.true(performance.now() - began >= OUTLASTS_STALL_MS - 10)
   tc.heal()
   t.deepEqual(await sent.reached(patient), { members: 3, of: 3 })
   await using alone = await Cluster.start()
@@ -82,7 +81,7 @@ test('reached() counts the members that received a broadcast, and resolves on ti
 })
 
 test('a partitioned member receives the missed broadcasts after the partition heals', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const heard: unknown[] = []
   tc.clusters[2]?.subscribe('t', (payload) => heard.push(payload))
   tc.isolate(2)
@@ -95,7 +94,7 @@ test('a partitioned member receives the missed broadcasts after the partition he
 })
 
 test('a small broadcast does not overtake a 300 kB one', async (t) => {
-  await using tc = await createPatientCluster(3, { codec: 'bytes' })
+  await using tc = await createSteadyCluster(3, { codec: 'bytes' })
   const heard: number[] = []
   tc.clusters[2]?.subscribe('t', (payload) => heard.push((payload as Uint8Array).length))
   tc.clusters[0]?.broadcast('t', new Uint8Array(300_000).fill(7))
@@ -154,7 +153,7 @@ test('an error thrown by a handler is rethrown after the other handlers have run
 })
 
 test('a payload that cannot be decoded emits an error event', async (t) => {
-  await using tc = await createTestCluster(2, (i) => ({ codec: i === 0 ? 'bytes' : 'json' }))
+  await using tc = await createSteadyCluster(2, (i) => ({ codec: i === 0 ? 'bytes' : 'json' }))
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.subscribe('t', () => t.fail())
   const failed = once(b, 'error')
@@ -167,7 +166,7 @@ test('a payload that cannot be decoded emits an error event', async (t) => {
 test.serial(
   'a subscriber that falls behind gets a lagged event with the number of missed broadcasts',
   async (t) => {
-    await using tc = await createTestCluster(2, { bandwidth: { bytesPerSecondMax: 100_000_000 } })
+    await using tc = await createSteadyCluster(2, { bandwidth: { bytesPerSecondMax: 100_000_000 } })
     const [a, b] = tc.clusters as [Cluster, Cluster]
     let heard = 0
     const lags: Lagged[] = []
@@ -185,7 +184,7 @@ test.serial(
 )
 
 test('stop and abort reject a pending reached()', async (t) => {
-  const tc = await createTestCluster(2)
+  const tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const [a] = tc.clusters as [Cluster]
   tc.isolate(1)
   const sent = a.broadcast('t', 1)
@@ -204,7 +203,7 @@ test('stop and abort reject a pending reached()', async (t) => {
 })
 
 test.serial('drained() times out while a slow member has a backlog', async (t) => {
-  await using tc = await createTestCluster(2, { codec: 'bytes' })
+  await using tc = await createSteadyCluster(2, { codec: 'bytes' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.subscribe('t', () => {})
   await a.broadcast('t', new Uint8Array(1)).reached(patient)
@@ -249,7 +248,7 @@ function inOneTurn(callbacks: (() => unknown)[]): Promise<unknown[]> {
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
 test.serial('the broadcasts of many callbacks in one turn keep their order', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const heard: unknown[] = []
   b.subscribe('t', (n) => heard.push(n))
@@ -268,7 +267,7 @@ test.serial('the later callbacks of a busy turn cork their writes until the turn
 })
 
 test.serial('a direct message does not overtake the broadcasts of earlier callbacks', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const heard: unknown[] = []
   b.subscribe('t', (n) => heard.push(n))

@@ -1,6 +1,6 @@
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
 import { responderError } from '../../ts/messages/cause.js'
+import { startSteadyMember } from '../support/steady.js'
 
 const fieldsOf = (error: Error | undefined) => {
   const { name, message, code } = (error?.cause ?? {}) as { name?: string; message?: string; code?: unknown }
@@ -8,8 +8,8 @@ const fieldsOf = (error: Error | undefined) => {
 }
 
 test("a responder's error is the cause of ERR_HEARSAY_RESPONDER, with its name and code", async (t) => {
-  await using a = await Cluster.start({ name: 'a' })
-  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address], tags: { role: 'b' } })
+  await using a = await startSteadyMember({ name: 'a' })
+  await using b = await startSteadyMember({ name: 'b', seeds: [a.self.address], tags: { role: 'b' } })
   await a.waitFor({ members: 2 })
   for (const cluster of [a, b]) {
     cluster.respond('fails', async () => {
@@ -29,8 +29,8 @@ test("a responder's error is the cause of ERR_HEARSAY_RESPONDER, with its name a
 })
 
 test('any value thrown by a responder reaches the caller as the cause', async (t) => {
-  await using a = await Cluster.start({ name: 'a' })
-  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  await using a = await startSteadyMember({ name: 'a' })
+  await using b = await startSteadyMember({ name: 'b', seeds: [a.self.address] })
   const hostile = Object.defineProperty(new Error('getter'), 'code', {
     get() {
       throw new Error('no code')

@@ -1,7 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { tracingChannel } from 'node:diagnostics_channel'
 import test, { type ExecutionContext } from 'ava'
-import { Cluster, type TraceEvent } from '../../ts/index.js'
+import type { TraceEvent } from '../../ts/index.js'
+import { startSteadyMember } from '../support/steady.js'
 
 const PHASES = ['start', 'end', 'asyncStart', 'asyncEnd', 'error'] as const
 
@@ -22,8 +23,8 @@ function record(t: ExecutionContext, name: string): Map<TraceEvent, string[]> {
 test.serial(
   'calls and handlers publish to the tracing channels, and the carrier crosses the cluster',
   async (t) => {
-    await using a = await Cluster.start({ name: 'a' })
-    await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+    await using a = await startSteadyMember({ name: 'a' })
+    await using b = await startSteadyMember({ name: 'b', seeds: [a.self.address] })
     await a.waitFor({ members: 2 })
     const [calls, handlers] = [record(t, 'hearsay:call'), record(t, 'hearsay:handle')]
     const [from, to] = [a.namespace('shop'), b.namespace('shop')]
@@ -66,7 +67,7 @@ test.serial(
 )
 
 test.serial('a store bound to the tracing channel is active in the handler', async (t) => {
-  await using a = await Cluster.start({ name: 'a' })
+  await using a = await startSteadyMember({ name: 'a' })
   const store = new AsyncLocalStorage<string | undefined>()
   const { start } = tracingChannel<string | undefined, TraceEvent>('hearsay:handle')
   start.bindStore(store, (event) => event.topic)

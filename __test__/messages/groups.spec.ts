@@ -1,11 +1,11 @@
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
-import { createTestCluster, type TestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
+import type { TestCluster } from '../../ts/testing.js'
+import { createSteadyCluster, DEFAULT_DETECTION, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 test('queued requests do not run after the member has stopped', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const runs: string[] = []
   let finish = (): void => {}
@@ -31,7 +31,7 @@ test('queued requests do not run after the member has stopped', async (t) => {
 })
 
 test('a request by tags goes to a matching member, waits while all are busy, and explains a timeout', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   await Promise.all([b.updateTags({ role: 'pdf' }), c.updateTags({ role: 'pdf' })])
   await tc.converged()
@@ -46,9 +46,11 @@ test('a request by tags goes to a matching member, waits while all are busy, and
   // m2 has no responder yet, so both requests go to m1 in turn.
   const first = a.request(pdf, 'render', 1, { timeoutMs: 60_000 })
   await until(() => begun.length >= 1)
-  const busy = await t.throwsAsync(a.request(pdf, 'render', 2, { timeoutMs: 2_000 }))
-  t.like(busy, { code: 'ERR_HEARSAY_BUSY', mayHaveRun: false })
+  const received = (): number => b.metrics().talk.requestsReceived
+  const before = received()
   const second = a.request(pdf, 'render', 3, { timeoutMs: 60_000 })
+  // A second attempt shows that the first was rejected.
+  await until(() => received() >= before + 2)
   finish[0]?.()
   t.deepEqual(await first, ['m1', 1])
   await until(() => begun.length >= 2)
@@ -62,7 +64,10 @@ test('a request by tags goes to a matching member, waits while all are busy, and
     message: 'no member accepted the request within 20 ms: no member has the tags role=none',
   })
   c.respond('fails', () => Promise.reject(new Error('no paper')))
-  t.like(await t.throwsAsync(a.request(pdf, 'fails', 5)), { code: 'ERR_HEARSAY_RESPONDER', mayHaveRun: true })
+  t.like(await t.throwsAsync(a.request(pdf, 'fails', 5, PATIENT)), {
+    code: 'ERR_HEARSAY_RESPONDER',
+    mayHaveRun: true,
+  })
   await t.throwsAsync(a.request('m1', 'render', 5, { idempotent: true }), { code: 'ERR_HEARSAY_OPTION' })
   await t.throwsAsync(a.request({ tag: {} } as never, 'render', 5), { code: 'ERR_HEARSAY_OPTION' })
   t.throws(() => c.respond('x', () => 1, { concurrency: 0 }), { code: 'ERR_HEARSAY_OPTION' })
@@ -85,15 +90,14 @@ async function workers(tc: TestCluster, slots: { concurrency: number; queueMax: 
   b.respond('work', (what) => (what === 'long' ? released : 'b'), slots)
   c.respond('work', (what) => (what === 'endless' ? new Promise(() => {}) : 'c'))
   await until(() => a.members({ tags: { role: 'worker' } }).length >= 2)
-  const ask = (what: string, timeoutMs = 5_000) =>
-    a.request({ tags: { role: 'worker' } }, 'work', what, { timeoutMs })
-  /** Sends requests until the first worker answers one, for at most 20 s. */
-  const first = () => until(async () => (await ask('short')) === 'b', { timeoutMs: 20_000 })
+  const ask = (what: string) => a.request({ tags: { role: 'worker' } }, 'work', what, PATIENT)
+  /** Sends requests until the first worker answers one. */
+  const first = () => until(async () => (await ask('short')) === 'b')
   return { a, ask, release, first }
 }
 
 test.serial('a member that was busy gets requests again once it has drained its queue', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const { a, release, first } = await workers(tc, { concurrency: 4, queueMax: 4 })
   // Eight are accepted, and the two rejections report that load. The caller never learns that it has dropped.
   const control = new AbortController()
@@ -111,10 +115,10 @@ test.serial('a member that was busy gets requests again once it has drained its 
 })
 
 test.serial('a member that rejected a request gets requests again while its peer stays loaded', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const { a, ask, release, first } = await workers(tc, { concurrency: 1, queueMax: 0 })
   const long = a.request('m1', 'work', 'long', { timeoutMs: 60_000 })
-  const endless = ask('endless', 60_000)
+  const endless = ask('endless')
   endless.catch(() => {})
   // Each worker has one request in flight, so about half of these go to the first, which rejects them.
   for (let n = 0; n < 100; n++) t.is(await ask('short'), 'c')

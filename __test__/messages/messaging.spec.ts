@@ -4,10 +4,9 @@ import { join } from 'node:path'
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const numbers = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, n) => from + n)
@@ -24,7 +23,7 @@ function listen(clusters: readonly Cluster[], topic = 't'): unknown[][] {
 staggerTests()
 
 test('a synchronous burst reaches every member completely, including the sender', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const heard = listen(tc.clusters)
   for (const n of numbers(0, 10_000)) tc.clusters[0]?.broadcast('t', n)
   await until(() => heard.every((list) => list.length >= 10_000))
@@ -32,7 +31,7 @@ test('a synchronous burst reaches every member completely, including the sender'
 })
 
 test('a partitioned member receives a large backlog exactly once after the partition heals', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const heard = listen(tc.clusters)
   let sent = 0
   const say = async (turns: number): Promise<void> => {
@@ -52,7 +51,7 @@ test('a partitioned member receives a large backlog exactly once after the parti
 })
 
 test('a partitioned member receives broadcasts even after their sender has crashed', async (t) => {
-  await using tc = await createTestCluster(4)
+  await using tc = await createSteadyCluster(4, DEFAULT_DETECTION)
   const heard = listen(tc.clusters)
   tc.isolate(3)
   for (const n of numbers(0, 100)) tc.clusters[0]?.broadcast('t', n)
@@ -66,7 +65,7 @@ test('a partitioned member receives broadcasts even after their sender has crash
 })
 
 test('a new subscription receives every later broadcast exactly once', async (t) => {
-  await using tc = await createPatientCluster(4)
+  await using tc = await createSteadyCluster(4)
   const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   let sent = 0
   for (let round = 0; round < 30; round++) {
@@ -121,7 +120,7 @@ test('a subscriber whose event loop is blocked during 32 MB of broadcasts receiv
 test.serial(
   'backlogged is set while a member is far behind, and drained() resolves when it catches up',
   async (t) => {
-    await using tc = await createPatientCluster(2, { codec: 'bytes' })
+    await using tc = await createSteadyCluster(2, { codec: 'bytes' })
     const [a, b] = tc.clusters as [Cluster, Cluster]
     let heard = 0
     b.subscribe('t', () => heard++)
@@ -143,7 +142,7 @@ test.serial(
 )
 
 test('bandwidth.bytesPerSecondMax also throttles messages', async (t) => {
-  await using tc = await createPatientCluster(2, {
+  await using tc = await createSteadyCluster(2, {
     codec: 'bytes',
     bandwidth: { bytesPerSecondMax: 400_000 },
   })
@@ -172,7 +171,7 @@ for (const keys of [undefined, [Buffer.alloc(32, 1).toString('base64')]]) {
   test.serial(
     `payloads of all lengths arrive intact ${keys ? 'with' : 'without'} keys, and later ones do not overwrite them`,
     async (t) => {
-      await using tc = await createTestCluster(2, { codec: 'bytes', ...(keys && { keys }) })
+      await using tc = await createSteadyCluster(2, { codec: 'bytes', ...(keys && { keys }) })
       const [one, two] = tc.clusters
       if (one === undefined || two === undefined) throw new Error('two members are missing')
       const heard: Uint8Array[] = []

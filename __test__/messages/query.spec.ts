@@ -1,9 +1,8 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import test from 'ava'
 import type { Answer, Cluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
@@ -17,7 +16,7 @@ const byName = (a: Answer, b: Answer): number => (a.from < b.from ? -1 : 1)
 staggerTests()
 
 test('every member answers a query once, including the sender, and the loop ends without a timeout', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   for (const cluster of tc.clusters) {
     cluster.respond('sum', async (payload, { from }) => {
       await turn()
@@ -37,7 +36,7 @@ test('every member answers a query once, including the sender, and the loop ends
 })
 
 test('a member with a full queue answers a query with ERR_HEARSAY_BUSY', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let release = (): void => {}
   const held = new Promise<number>((resolve) => {
@@ -63,7 +62,7 @@ test('a member with a full queue answers a query with ERR_HEARSAY_BUSY', async (
 })
 
 test('query() yields answers as they arrive', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   let release = (): void => {}
   const held = new Promise<void>((resolve) => {
     release = resolve
@@ -81,7 +80,9 @@ test('query() yields answers as they arrive', async (t) => {
 })
 
 test('query() applies its filter, reports errors and timeouts, and skips members without a responder', async (t) => {
-  await using tc = await createTestCluster(4, (i) => ({ tags: { role: i < 2 ? 'db' : 'api', n: String(i) } }))
+  await using tc = await createSteadyCluster(4, (i) => ({
+    tags: { role: i < 2 ? 'db' : 'api', n: String(i) },
+  }))
   const [m0, m1, m2] = tc.clusters as [Cluster, Cluster, Cluster]
   let asked = 0
   m1.respond('q', () => {
@@ -97,7 +98,7 @@ test('query() applies its filter, reports errors and timeouts, and skips members
   t.like(only[0]?.error, { name: 'HearsayError', code: 'ERR_HEARSAY_RESPONDER', message: 'no disk' })
   t.is(asked, 0, 'outside the filter')
 
-  const answers = await all(m0.query('q', null, { timeoutMs: 4_000 }))
+  const answers = await all(m0.query('q', null, { timeoutMs: OUTLASTS_STALL_MS }))
   t.deepEqual(
     answers.map(({ from, error }) => [from, error?.code]),
     [
@@ -114,7 +115,7 @@ test('query() applies its filter, reports errors and timeouts, and skips members
 })
 
 test('an unencodable or oversized answer is reported as ERR_HEARSAY_RESPONDER', async (t) => {
-  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 1_000 } })
+  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 1_000 } })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('nothing', () => new Map())
   b.respond('long', () => 'x'.repeat(2_000))
@@ -127,7 +128,7 @@ test('an unencodable or oversized answer is reported as ERR_HEARSAY_RESPONDER', 
 })
 
 test('a query and its answer may each have 300 kB', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('echo', (payload) => `${payload}!`)
   const text = 'x'.repeat(300_000)
@@ -137,11 +138,11 @@ test('a query and its answer may each have 300 kB', async (t) => {
 })
 
 test.serial('query() reports ERR_HEARSAY_NO_ANSWER for a partitioned member', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   for (const cluster of tc.clusters) cluster.respond('q', () => 1)
   tc.isolate(2)
   const [caller] = tc.clusters as [Cluster]
-  const answers = await all(caller.query('q', null, { timeoutMs: 1_000 }))
+  const answers = await all(caller.query('q', null, { timeoutMs: OUTLASTS_STALL_MS }))
   t.is(answers.length, 3)
   t.deepEqual(answers.slice(0, 2).sort(byName), [
     { from: 'm0', value: 1 },
@@ -152,7 +153,7 @@ test.serial('query() reports ERR_HEARSAY_NO_ANSWER for a partitioned member', as
 })
 
 test('a topic has one responder until it is removed', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const off = b.respond('q', () => 1)
   t.throws(() => b.respond('q', () => 2), { code: 'ERR_HEARSAY_ARGUMENT' })
@@ -166,7 +167,7 @@ test('a topic has one responder until it is removed', async (t) => {
 })
 
 test('query() rejects invalid arguments, and ends on abort, break and stop', async (t) => {
-  const tc = await createPatientCluster(2)
+  const tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let asked = 0
   b.respond('never', () => new Promise(() => asked++))

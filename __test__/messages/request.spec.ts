@@ -8,15 +8,15 @@ import { Cluster, type HearsayError } from '../../ts/index.js'
 import { Requests } from '../../ts/messages/requests.js'
 import type { NativeCluster } from '../../ts/native.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { freeAddress } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION, PATIENT, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 staggerTests()
 
 test.serial('request() reaches only the named member, which may be the caller', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   b.respond('double', (n, { from }) => [from, (n as number) * 2])
   c.respond('double', () => t.fail())
@@ -31,7 +31,7 @@ test.serial('request() reaches only the named member, which may be the caller', 
 
 test('request() rejects with a specific code for each kind of failure', async (t) => {
   // The fourth member confirms the death of the second. Without it, the first would wait a minute.
-  await using tc = await createTestCluster(4)
+  await using tc = await createSteadyCluster(4, DEFAULT_DETECTION)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   b.respond('fails', () => {
     throw new TypeError('no disk')
@@ -69,7 +69,7 @@ test('an oversized reply counts as a responder failure', async (t) => {
     if (text === 'a responder failed') failed.push(topic)
   }
   const logger = { debug: () => {}, info: () => {}, warn, error: () => {} }
-  await using tc = await createPatientCluster(2, { logger })
+  await using tc = await createSteadyCluster(2, { logger })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('long', () => 'x'.repeat(2 << 20))
   const refused = await t.throwsAsync(a.request('m1', 'long'))
@@ -81,7 +81,7 @@ test('an oversized reply counts as a responder failure', async (t) => {
 })
 
 test('a responder that returns undefined replies with null, or with empty bytes', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let charged = 0
   b.respond('charge', async () => {
@@ -90,7 +90,7 @@ test('a responder that returns undefined replies with null, or with empty bytes'
   a.respond('charge', () => {})
   t.is(await a.request('m1', 'charge', 42), null)
   t.is(await a.request('m0', 'charge', 42), null)
-  t.is(await a.request({ tags: {} }, 'charge', 42), null)
+  t.is(await a.request({ tags: {} }, 'charge', 42, PATIENT), null)
   const answers: unknown[] = []
   for await (const { value, error } of a.query('charge', 42)) answers.push(error ?? value)
   t.deepEqual(answers, [null, null])
@@ -101,7 +101,7 @@ test('a responder that returns undefined replies with null, or with empty bytes'
 })
 
 test('a leaving member answers the requests it has accepted, and rejects new ones', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   let finish = (): void => {}
   const begun = new Promise<void>((resolve) => {
@@ -160,7 +160,7 @@ test.serial('every request runs once and is answered while the connection breaks
 
 test('a slow reply at the size limit arrives, and a late oversized reply does not crash the process', async (t) => {
   const valueBytesMax = 1_000
-  await using tc = await createPatientCluster(3, { limits: { valueBytesMax } })
+  await using tc = await createSteadyCluster(3, { limits: { valueBytesMax } })
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   for (const [topic, length] of [
     ['fits', valueBytesMax - 2],
@@ -178,7 +178,7 @@ test('a slow reply at the size limit arrives, and a late oversized reply does no
   ])
   t.is((fits as string).length, valueBytesMax - 2)
   await until(() => finish.length > 0)
-  await c.leave()
+  await c.leave({ timeoutMs: 2_000 })
   await left
   await until(() => b.members().length <= 2)
   for (const act of finish) act()
@@ -211,11 +211,11 @@ test('a request never runs again on a restarted member with the same name and ad
   for (let round = 1; round <= 3; round++) {
     for (let n = 0; n < 50; n++) {
       const number = round * 1_000 + n * 2
-      asked.push(a.request('b', 'pay', number, { timeoutMs: 10_000 }).catch((error) => failed.push(error)))
-      asked.push(a.send('b', 'mail', number + 1, { timeoutMs: 10_000 }).catch((error) => failed.push(error)))
+      asked.push(a.request('b', 'pay', number, { timeoutMs: 60_000 }).catch((error) => failed.push(error)))
+      asked.push(a.send('b', 'mail', number + 1, { timeoutMs: 60_000 }).catch((error) => failed.push(error)))
     }
     // Stop `b` around the time at which requests are retransmitted, after 500 ms.
-    await sleep(400 + 30 * round)
+    await Promise.all([sleep(400 + 30 * round), until(() => runs.size > 0)])
     await b.stop()
     b = await start(`${round}`, address, [c.self.address])
     await until(() => a.member('b')?.id === b.self.id)
@@ -291,7 +291,7 @@ async function starting(old: Cluster): Promise<() => Promise<Cluster>> {
 test.serial(
   'requests and cache deletes do not wait for a starting member, but sent messages are queued for it',
   async (t) => {
-    await using old = await Cluster.start({ ...options, name: 'old' })
+    await using old = await startSteadyMember({ ...options, name: 'old' })
     old.respond('name', () => 'old')
     const values = cache(old, 'values')
     await values.set('k', 1, wait)

@@ -1,14 +1,13 @@
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
+import type { Cluster } from '../../ts/index.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 staggerTests()
 
 test('send() delivers once and only to its target, despite packet loss', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   const heard: unknown[] = []
   b.subscribe('jobs', (payload, { from }) => heard.push([from, payload]))
@@ -16,7 +15,7 @@ test('send() delivers once and only to its target, despite packet loss', async (
   a.subscribe('jobs', () => t.fail())
   tc.loss(0.2)
   const numbers = Array.from({ length: 50 }, (_, n) => n)
-  await Promise.all(numbers.map((n) => a.send('m1', 'jobs', n, { timeoutMs: 20_000 })))
+  await Promise.all(numbers.map((n) => a.send('m1', 'jobs', n, { timeoutMs: 60_000 })))
   tc.heal()
   // A queued duplicate would arrive before this message.
   const last = new Promise((resolve) => b.subscribe('last', resolve))
@@ -29,7 +28,7 @@ test('send() delivers once and only to its target, despite packet loss', async (
 })
 
 test('send() works with 300 kB, to the sender itself, and without a subscriber', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const lengths: number[] = []
   b.subscribe('t', (payload) => lengths.push((payload as string).length))
@@ -43,7 +42,7 @@ test('send() works with 300 kB, to the sender itself, and without a subscriber',
 })
 
 test('send() rejects if the member is unknown, has left or does not acknowledge', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a] = tc.clusters as [Cluster]
   await t.throwsAsync(a.send('nobody', 't', 1), { code: 'ERR_HEARSAY_UNKNOWN_MEMBER' })
   tc.isolate(1)
@@ -59,7 +58,7 @@ test('send() rejects if the member is unknown, has left or does not acknowledge'
 })
 
 test('send() rejects on invalid arguments, abort and stop', async (t) => {
-  const tc = await createTestCluster(2)
+  const tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const [a] = tc.clusters as [Cluster]
   await t.throwsAsync(a.send('m1', 't'.repeat(257), 1), { code: 'ERR_HEARSAY_TOPIC' })
   await t.throwsAsync(a.send('m1', 't', 'x'.repeat(1 << 20)), { code: 'ERR_HEARSAY_VALUE' })
@@ -81,7 +80,7 @@ test('send() rejects on invalid arguments, abort and stop', async (t) => {
 })
 
 test.serial('thousands of messages sent synchronously all arrive', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [to, ...senders] = tc.clusters as [Cluster, Cluster, Cluster]
   let received = 0
   to.subscribe('mail', () => {
@@ -96,12 +95,12 @@ test.serial('thousands of messages sent synchronously all arrive', async (t) => 
 })
 
 test('messages that arrive while a member starts are queued in order for its subscribers', async (t) => {
-  await using old = await Cluster.start({ name: 'old' })
+  await using old = await startSteadyMember({ name: 'old' })
   old.on('memberJoined', ({ name }) => {
     for (const n of [1, 2, 3]) old.send(name, n === 2 ? 'b' : 'a', n).catch((error) => t.fail(error.message))
   })
   for (const name of ['new-1', 'new-2', 'new-3']) {
-    await using member = await Cluster.start({ name, seeds: [old.self.address] })
+    await using member = await startSteadyMember({ name, seeds: [old.self.address] })
     const heard: unknown[] = []
     for (const topic of ['a', 'b']) member.subscribe(topic, (payload) => heard.push(payload))
     await until(() => heard.length >= 3)

@@ -7,11 +7,10 @@ import express from 'express'
 import fastify from 'fastify'
 import { Log } from '../../ts/common/log.js'
 import { Cluster, type HearsayError, type ListenOptions } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { ask } from '../support/http.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 type Events = [type: string, data: Record<string, unknown>][]
@@ -61,7 +60,7 @@ async function refused(
 staggerTests()
 
 test('the health, readiness, metrics, members, state, ring and info routes work', async (t) => {
-  await using tc = await createTestCluster(2, (i) => ({ tags: { role: i === 0 ? 'api' : 'db' } }))
+  await using tc = await createSteadyCluster(2, (i) => ({ tags: { role: i === 0 ? 'api' : 'db' } }))
   const [a] = tc.clusters as [Cluster, Cluster]
   const { port, url } = await a.listen({ port: 0 })
   t.is(url, `http://127.0.0.1:${port}`)
@@ -131,7 +130,7 @@ test('the health, readiness, metrics, members, state, ring and info routes work'
 })
 
 test('broadcast, query and force-leave work over HTTP', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const [a, b] = tc.clusters as [Cluster, Cluster, Cluster]
   const { port, url } = await a.listen({ port: 0 })
   const heard = new Promise((resolve) => b.subscribe('hi', resolve))
@@ -169,7 +168,7 @@ test('broadcast, query and force-leave work over HTTP', async (t) => {
 })
 
 test('the event stream starts with a snapshot, and watch streams key changes', async (t) => {
-  await using tc = await createPatientCluster(2, { tags: { note: '</script>\n<b>' } })
+  await using tc = await createSteadyCluster(2, { tags: { note: '</script>\n<b>' } })
   const [a] = tc.clusters as [Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
   const seen = await follow(`${url}/v1/events?log&samples`, (type) => type === 'memberJoined')

@@ -5,8 +5,8 @@ import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const [OLD, NEW] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)] as const
@@ -28,7 +28,7 @@ function traffic(clusters: readonly Cluster[]) {
       broadcasts++
       cluster.state.set(`${at}/${n % 50}`, n)
       // Rejects if the message is lost.
-      await cluster.send((clusters[next] as Cluster).self.name, 'one', n, { timeoutMs: 20_000 })
+      await cluster.send((clusters[next] as Cluster).self.name, 'one', n, { timeoutMs: 60_000 })
       sends++
       await sleep(5)
     }
@@ -53,7 +53,7 @@ function traffic(clusters: readonly Cluster[]) {
 staggerTests()
 
 test('a three-step rotation with rotateKeys() loses no message', async (t) => {
-  await using tc = await createTestCluster(4, { keys: [OLD] })
+  await using tc = await createSteadyCluster(4, { keys: [OLD] })
   const { more, count } = traffic(tc.clusters)
   for (const keys of [[OLD, NEW], [NEW, OLD], [NEW]]) {
     // Rotate one member at a time, so that members in consecutive steps talk to each other.
@@ -75,7 +75,7 @@ test('a three-step rotation with rotateKeys() loses no message', async (t) => {
     heard.reduce((sum, [, count]) => sum + count, 0),
     sends,
   )
-  await tc.converged({ timeoutMs: 30_000 })
+  await tc.converged({ timeoutMs: 60_000 })
   await using late = await Cluster.start({
     keys: [NEW],
     profile: 'local',
@@ -284,7 +284,7 @@ test('a received key is not installed if rotateKeys() has since removed the key 
 test.serial(
   'changeKeys() rotates the whole cluster with any codec, and names members that missed a step',
   async (t) => {
-    await using tc = await createPatientCluster(3, { keys: [OLD], codec: 'bytes' })
+    await using tc = await createSteadyCluster(3, { keys: [OLD], codec: 'bytes' })
     const [a, , c] = tc.clusters as [Cluster, Cluster, Cluster]
     const [old, fresh] = [keyId(OLD), keyId(NEW)]
     t.deepEqual(await listKeys(a), {

@@ -11,9 +11,9 @@ import type { Family } from '../../ts/operation/metrics/families.js'
 import { register } from '../../ts/operation/metrics/registry.js'
 import { formatPrometheusText } from '../../ts/operation/metrics/text.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Returns a `test` that is skipped unless `program`, from Debian's prometheus package, is installed. */
@@ -50,7 +50,7 @@ const sampleOf = (text: string, sample: string): number => {
 staggerTests()
 
 test('prometheus() has HELP and TYPE for every family, and counts events', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b] = tc.clusters as [Cluster, Cluster, Cluster]
   b.state.set('k', 1)
   await b.leave()
@@ -85,8 +85,8 @@ test('every documented problem code is a metric, which counts warnings and retur
 })
 
 test('byte counters include broadcasts and requests', async (t) => {
-  await using a = await Cluster.start({ name: 'a' })
-  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  await using a = await startSteadyMember({ name: 'a' })
+  await using b = await startSteadyMember({ name: 'b', seeds: [a.self.address] })
   await a.waitFor({ members: 2 })
   const payload = 'x'.repeat(100_000)
   const heard = new Promise((resolve) => b.subscribe('news', resolve))
@@ -129,7 +129,7 @@ test('label values and help texts are escaped', (t) => {
 })
 
 needing('promtool')('promtool check metrics reports no problems', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   tc.clusters[0]?.lead('task', () => {})
   const checked = spawnSync('promtool', ['check', 'metrics'], { input: tc.clusters[0]?.prometheus() })
   t.is(`${checked.stdout}${checked.stderr}`, '')
@@ -137,8 +137,8 @@ needing('promtool')('promtool check metrics reports no problems', async (t) => {
 })
 
 test('registerMetrics() adds the metrics to a prom-client registry, and can remove them', async (t) => {
-  await using a = await Cluster.start({ name: 'a' })
-  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  await using a = await startSteadyMember({ name: 'a' })
+  await using b = await startSteadyMember({ name: 'b', seeds: [a.self.address] })
   const registry = new Registry()
   const remove = a.registerMetrics(registry)
   t.regex(await registry.metrics(), /^hearsay_members\{liveness="alive"\} 2$/m)
@@ -163,9 +163,9 @@ test('registerMetrics() adds the metrics to a prom-client registry, and can remo
 test('aggregation over node:cluster workers sums per-member counters but not cluster-wide gauges', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
-  await a.waitFor({ members: 2, timeoutMs: 20_000 })
+  await a.waitFor({ members: 2, timeoutMs: 60_000 })
   a.state.set('k', 1)
-  await b.ready({ timeoutMs: 20_000 })
+  await b.ready({ timeoutMs: 60_000 })
   await until(() => b.state.has('k'))
   const workers = [a, b].map((cluster) => {
     const registry = new Registry()
@@ -207,7 +207,7 @@ test('a registry can be scraped after its member has stopped, and reports it as 
 })
 
 needing('prometheus')('a real Prometheus scrapes /metrics with a token', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)
   const { port } = await (tc.clusters[0] as Cluster).listen({ port: 0, token: 'let-me-in' })
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-prometheus-'))
   const own = `127.0.0.1:${await freePort()}`

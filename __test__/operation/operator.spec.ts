@@ -2,9 +2,8 @@ import { randomBytes } from 'node:crypto'
 import test from 'ava'
 import { HearsayError } from '../../ts/common/errors.js'
 import { malformedIn } from '../../ts/common/malformed.js'
-import { ALL_RESPONSIVE } from '../../ts/common/responsiveness.js'
 import { Cluster } from '../../ts/index.js'
-import { internalsOf, roundTripsOf, routerOf } from '../../ts/internals.js'
+import { routerOf } from '../../ts/internals.js'
 import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
 import type { OperatedCluster } from '../../ts/operation/operated.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
@@ -12,9 +11,8 @@ import { queryAllMembers, queryLocks } from '../../ts/operation/operator/query.j
 import { report } from '../../ts/operation/operator/report.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
 import { listensTo } from '../../ts/operation/operator/topics.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const [old, next] = [randomBytes(32), randomBytes(32)]
@@ -22,8 +20,8 @@ const [old, next] = [randomBytes(32), randomBytes(32)]
 staggerTests()
 
 test('a key that one member has twice counts once, and is removed entirely', async (t) => {
-  await using a = await Cluster.start({ keys: [old, next, next] })
-  await using b = await Cluster.start({ keys: [old], seeds: [a.self.address] })
+  await using a = await startSteadyMember({ keys: [old, next, next] })
+  await using b = await startSteadyMember({ keys: [old], seeds: [a.self.address] })
   await Promise.all([a.waitFor({ members: 2 }), b.waitFor({ members: 2 })])
   const id = keyId(next)
   t.deepEqual((await listKeys(a)).keys[1], { id, members: 1, sealing: 0 })
@@ -34,8 +32,8 @@ test('a key that one member has twice counts once, and is removed entirely', asy
 })
 
 test('malformed operator messages are dropped and counted, and change no key', async (t) => {
-  await using a = await Cluster.start({ name: 'a', keys: [old, next] })
-  await using b = await Cluster.start({ keys: [old, next], seeds: [a.self.address] })
+  await using a = await startSteadyMember({ name: 'a', keys: [old, next] })
+  await using b = await startSteadyMember({ keys: [old, next], seeds: [a.self.address] })
   await Promise.all([a.waitFor({ members: 2 }), b.waitFor({ members: 2 })])
   const id = keyId(next)
   const payloads = [
@@ -113,7 +111,7 @@ test('queryAllMembers reports the problem of each member without repeating its n
 })
 
 test('the lock listing names dead members, because they may still hold locks', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
   const [a] = tc.clusters as [Cluster]
   tc.isolate(2)
   await until(() => a.member('m2')?.liveness === 'dead')
@@ -122,7 +120,7 @@ test('the lock listing names dead members, because they may still hold locks', a
 })
 
 test('a holder is not listed as blocked if its list is too long, or if it answers with an error', async (t) => {
-  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 2_000 } })
+  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 2_000 } })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   await Promise.all(Array.from({ length: 50 }, (_, n) => b.lock(`tenant/${n}`)))
   const answers = []
@@ -134,8 +132,6 @@ test('a holder is not listed as blocked if its list is too long, or if it answer
       yield { from: 'm0', value: { held: [], more: 0 } }
     },
   })
-  internalsOf(a).responsiveness = ALL_RESPONSIVE
-  roundTripsOf(a).timeoutMs = () => 60_000
   const { locks, more, blocked, silent } = await queryLocks(a, 60_000)
   t.deepEqual([locks.length + more, blocked, silent], [50, [], []])
 })

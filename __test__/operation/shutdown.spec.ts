@@ -15,6 +15,7 @@ import { defaultDelayMs } from '../../ts/operation/shutdown.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, OUTLASTS_STALL_MS, PATIENT, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 staggerTests()
@@ -31,8 +32,8 @@ test('shutdown() leaves the cluster even if server.close() throws', async (t) =>
 })
 
 test('shutdown() fails readiness, keeps serving for delayMs, closes the server, then leaves', async (t) => {
-  const cluster = await Cluster.start()
-  const other = await Cluster.start({ seeds: [cluster.self.address] })
+  const cluster = await startSteadyMember()
+  const other = await startSteadyMember({ seeds: [cluster.self.address] })
   const held: (() => void)[] = []
   const server = createServer((request, response) => {
     if (request.url === '/slow') held.push(() => response.end('x'))
@@ -51,7 +52,7 @@ test('shutdown() fails readiness, keeps serving for delayMs, closes the server, 
   })
   t.true(cluster.health().ready)
 
-  const ended = cluster.shutdown({ server, delayMs: 1_000 })
+  const ended = cluster.shutdown({ server, delayMs: OUTLASTS_STALL_MS, ...PATIENT })
   t.false(cluster.health().ready)
   const during = await fetch(url)
   t.is(await during.text(), 'false')
@@ -134,7 +135,7 @@ test('shutdown() leaves although a job outlasts timeoutMs and the tags are full'
 })
 
 test('a draining member gets load-balanced requests only if no other member can take them', async (t) => {
-  await using group = await createPatientCluster(2)
+  await using group = await createSteadyCluster(2)
   const [staying, draining] = group.running as [Cluster, Cluster]
   const stopResponding = staying.respond('who', () => 'staying')
   draining.respond('who', () => 'draining')

@@ -6,15 +6,15 @@ import { ClusterPresence } from '../../ts/presence/presence.js'
 import { Rooms, ServerPresence } from '../../ts/presence/rooms.js'
 import { read, type UpdateBatch } from '../../ts/presence/wire.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, PATIENT } from '../support/steady.js'
 import { until as poll } from '../support/until.js'
 
 const GRACE_MS = 300
 
 /** Opens presence on each member, and waits until all have synced. */
-async function online({ clusters }: TestCluster): Promise<Presence<string>[]> {
-  const all = clusters.map((cluster) => presence<string>(cluster, { graceMs: GRACE_MS }))
+async function online({ clusters }: TestCluster, graceMs = GRACE_MS): Promise<Presence<string>[]> {
+  const all = clusters.map((cluster) => presence<string>(cluster, { graceMs }))
   await Promise.all(all.map(({ ready }) => ready))
   return all
 }
@@ -29,7 +29,7 @@ async function until<T>(t: import('ava').ExecutionContext, look: () => T, wanted
 staggerTests()
 
 test('a person is listed once per room, regardless of the number of tabs and servers', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createSteadyCluster(3)
   const all = await online(tc)
   const [first, second, third] = all as [Presence<string>, Presence<string>, Presence<string>]
   const reported: Changes<string>[] = []
@@ -59,7 +59,7 @@ test('a person is listed once per room, regardless of the number of tabs and ser
 })
 
 test('a person whose server leaves is reported as left once, and can rejoin', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const all = await online(tc)
   const [first, second] = all as [Presence<string>, Presence<string>]
   const reported: string[] = []
@@ -101,7 +101,7 @@ test('a person without tabs stays listed for the grace period, and a return is n
 })
 
 test('a new member syncs all people, even if some members have not opened presence', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const first = presence(tc.clusters[0] as never)
   await first.ready
   for (let i = 0; i < 2_000; i++) first.add(`room ${i % 10}`, `person ${i}`, { name: `Person ${i}` })
@@ -113,8 +113,8 @@ test('a new member syncs all people, even if some members have not opened presen
 })
 
 test("a person's meta stays after the tab that set it closes, while other tabs remain", async (t) => {
-  await using tc = await createPatientCluster(2)
-  const all = await online(tc)
+  await using tc = await createSteadyCluster(2)
+  const all = await online(tc, PATIENT.timeoutMs)
   const [first, second] = all as [Presence<string>, Presence<string>]
   const giver = first.add('lobby', 'ada', 'Ada')
   await until(t, () => second.get('lobby', 'ada')?.meta, 'Ada')

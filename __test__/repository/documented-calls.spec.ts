@@ -5,13 +5,13 @@ import { cache } from '../../ts/cache/index.js'
 import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { presence } from '../../ts/presence/index.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 100_000
 const HOUR = 3_600_000
-const members = await createPatientCluster(3)
+const members = await createSteadyCluster(3)
 const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
 staggerTests()
 
@@ -301,7 +301,7 @@ test('presence.add without meta keeps the meta, and tab.update replaces it', asy
 })
 
 test('bootstrapLocks grants a waiting lock, and voters then lists the zones', async (t) => {
-  await using manual = await createPatientCluster(1, {
+  await using manual = await createSteadyCluster(1, {
     locks: { bootstrap: 'manual' },
     tags: { zone: 'eu-1a' },
   })
@@ -318,7 +318,7 @@ test('bootstrapLocks grants a waiting lock, and voters then lists the zones', as
 test('restart and add accept options, and await using stops the test cluster', async (t) => {
   let restarted: Cluster
   {
-    await using group = await createPatientCluster(2, { tags: { release: '1' } })
+    await using group = await createSteadyCluster(2, { tags: { release: '1' } })
     group.clusters[0]?.state.set('kept', true)
     restarted = await group.restart(1, { tags: { release: '2' } })
     const added = await group.add({ name: 'extra' })

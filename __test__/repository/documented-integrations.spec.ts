@@ -32,14 +32,14 @@ import { fastifyStore, HearsayStore, HearsayThrottlerStorage } from '../../ts/in
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, makeSteady } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 60_000
 const HOUR = 3_600_000
 const quota = { entriesMax: 1_000, bytesMax: 1_000_000 }
-const members = await createPatientCluster(2)
+const members = await createSteadyCluster(2)
 const [a, peer] = members.clusters as [Cluster, Cluster]
 const lazy = lazyCluster({
   bind: '127.0.0.1:0',
@@ -51,7 +51,7 @@ const lazy = lazyCluster({
 staggerTests()
 
 test.before(async () => {
-  const started = await lazy()
+  const started = makeSteady(await lazy())
   await Promise.all([started, a, peer].map((member) => member.ready({ members: 3, timeoutMs })))
   // A member's first limiter moves keys to that member, which must not happen between two hits of a test.
   for (const member of [a, started]) {

@@ -16,14 +16,14 @@ import { Cluster, lazyCluster } from '../../ts/index.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { getCluster, setCluster, withHearsay } from '../../ts/integrations/next.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 100_000
 const HOUR = 3_600_000
 const failureDetector = { patienceMs: 30_000 }
-const members = await createPatientCluster(2)
+const members = await createSteadyCluster(2)
 const [a, b] = members.clusters as [Cluster, Cluster]
 staggerTests()
 

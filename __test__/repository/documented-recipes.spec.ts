@@ -5,8 +5,8 @@ import cron from 'node-cron'
 import type { Cluster } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
 import { listingsOf } from '../package/listings/manual.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { listing } from '../system/deployed/listing.mjs'
 
@@ -20,7 +20,7 @@ test("the ring's recipe fails no request while its workers are replaced", async 
   const { startWorker, stopWorker, routeToWorkers } = evaluate(
     `${functions}; return { startWorker, stopWorker, routeToWorkers }`,
   )
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [front, ...old] = tc.clusters as [Cluster, Cluster, Cluster]
   const fetchFeed = routeToWorkers(front)
   await Promise.all(old.map(startWorker))
@@ -46,7 +46,7 @@ test("the ring's recipe fails no request while its workers are replaced", async 
 })
 
 test("node-cron's recipe finishes a job that is in its random delay at the shutdown", async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const { random } = Math
   Math.random = () => 0.9 + random() / 10

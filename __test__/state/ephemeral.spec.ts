@@ -2,6 +2,8 @@ import { once } from 'node:events'
 import test from 'ava'
 import type { Cluster, StateChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 
 const fast = {
   failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },
@@ -18,8 +20,10 @@ async function next(changes: AsyncIterator<StateChange>, count: number): Promise
   return seen.sort()
 }
 
+staggerTests()
+
 test('ephemeral values expire when their writer leaves or crashes', async (t) => {
-  await using tc = await createTestCluster(4, fast)
+  await using tc = await createSteadyCluster(4, fast)
   const [a, b, c, d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   const changes = a.state.watch('online/')
   const seen = next(changes, 3)
@@ -44,7 +48,7 @@ test('ephemeral values expire when their writer leaves or crashes', async (t) =>
 })
 
 test('ephemeral values return after a partition heals, unless they were overwritten or deleted', async (t) => {
-  await using tc = await createTestCluster(3, fast)
+  await using tc = await createSteadyCluster(3, fast)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
   for (const key of ['x', 'y', 'z']) c.state.set(key, 'c', { ephemeral: true })
   await tc.converged()
@@ -68,7 +72,7 @@ test('ephemeral values return after a partition heals, unless they were overwrit
 })
 
 test('a member restarted under the same name does not inherit its ephemeral values', async (t) => {
-  await using tc = await createTestCluster(2, fast)
+  await using tc = await createSteadyCluster(2, fast)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.state.set('old', 1, { ephemeral: true })
   b.state.set('both', 1, { ephemeral: true })

@@ -8,6 +8,7 @@ import { readBackup } from '../../ts/cli/backup-file.js'
 import { counters } from '../../ts/counters/index.js'
 import { Cluster, type Problem } from '../../ts/index.js'
 import type { BackupEntry } from '../../ts/operation/http/backup-format.js'
+import { PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const order = (member: Cluster): Promise<unknown> => member.state.update('orders', (n = 0) => Number(n) + 1)
@@ -34,7 +35,7 @@ test('the updates of a newcomer yield to the cluster, and are reported and saved
   await newcomer.state.update('own', () => 'kept')
   newcomer.state.set('note', 'kept')
   counters(newcomer, 'usage').add('calls', 2)
-  await newcomer.join([established.self.address])
+  await newcomer.join([established.self.address], PATIENT)
 
   const view = (member: Cluster): string =>
     [

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import test from 'ava'
 import { deferred } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 type Response = { status: number; body?: unknown }
@@ -16,7 +16,7 @@ const load = new Function('cluster', 'createHash', 'randomUUID', `${listing}; re
 const recipeOn = (cluster: Cluster): Idempotent => load(cluster, createHash, randomUUID)
 
 test('the idempotency recipe runs concurrent retries once, and replays the response after its member has left', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const servers = tc.clusters.map(recipeOn)
   const finish = deferred<void>()
   const [ranOn, responses]: [number[], Response[]] = [[], []]
@@ -56,7 +56,7 @@ test('the idempotency recipe runs concurrent retries once, and replays the respo
 })
 
 test('the idempotency recipe runs each request without a key, and has the documented capacity', async (t) => {
-  await using tc = await createPatientCluster(1)
+  await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   const serve = recipeOn(cluster)
   let orders = 0

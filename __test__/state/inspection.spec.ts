@@ -1,12 +1,12 @@
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const HOUR_MS = 3_600_000
 
 test('ttlMs counts down on every member, also in a namespace', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   for (const [writer, reader] of [
     [a.state, b.state],

@@ -3,14 +3,14 @@ import test from 'ava'
 import { writeIgnoringQuotas } from '../../ts/addon/natives.js'
 import { Cluster, type Codec, type StateChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 staggerTests()
 
 test('the keys of a namespace are separate in lists, counts and watchers', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [ours, theirs] = [a.namespace('cache', { codec: 'bytes' }), b.namespace('cache', { codec: 'bytes' })]
   const other = b.namespace('cache2')
@@ -49,7 +49,7 @@ test('the keys of a namespace are separate in lists, counts and watchers', async
 })
 
 test('the application cannot access a namespace through a crafted key or topic', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a] = tc.clusters as [Cluster]
   const space = a.namespace('x')
   space.state.set('k', 1)
@@ -72,7 +72,7 @@ test('the application cannot access a namespace through a crafted key or topic',
 })
 
 test('application keys may start with U+10FFFF, and namespace keys stay hidden among them', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   a.namespace('x').state.set('k', 1)
   const keys = ['\u{10ffff}', '\u{10ffff}\u{10ffff}', '\u{10ffff}\u{10ffff}z']
@@ -89,7 +89,7 @@ test('application keys may start with U+10FFFF, and namespace keys stay hidden a
 })
 
 test('namespace() returns one instance per name, and rejects invalid names, options and codecs', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a] = tc.clusters as [Cluster]
   const space = a.namespace('x', { codec: 'bytes' })
   t.is(space, a.namespace('x'))
@@ -116,7 +116,7 @@ test('opening too many namespaces throws with the limit and an alternative', asy
 })
 
 test('all kinds of message use the codec of their namespace and bypass application handlers', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const [ours, theirs] = [a.namespace('io', { codec: 'bytes' }), b.namespace('io', { codec: 'bytes' })]
   b.subscribe('t', () => t.fail())
@@ -167,7 +167,7 @@ const problems = (cluster: Cluster, code: string) =>
   cluster.health().problems.filter((one) => one.code === code)
 
 test('a quota limits only its own namespace, and health() reports it', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const { state } = a.namespace('drafts', { quota: { entriesMax: 2 } })
   t.is(a.namespace('drafts').state, state)
@@ -202,7 +202,7 @@ test('a quota limits only its own namespace, and health() reports it', async (t)
 })
 
 test('claims count towards the quota of their namespace until they expire', async (t) => {
-  await using tc = await createTestCluster(2, { profile: 'lan' })
+  await using tc = await createSteadyCluster(2, { profile: 'lan' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const jobs = a.namespace('jobs', { quota: { entriesMax: 3 } })
   jobs.state.set('key', 1)
@@ -236,7 +236,7 @@ test('the error for a quota filled by tombstones does not advise deleting keys',
 })
 
 test('with shortTombstones, expired and deleted keys leave the state soon after their TTL', async (t) => {
-  await using tc = await createTestCluster(2, { profile: 'lan' })
+  await using tc = await createSteadyCluster(2, { profile: 'lan' })
   const [a] = tc.clusters as [Cluster]
   const { state } = a.namespace('nonces', { shortTombstones: true })
   for (let n = 0; n < 20; n++) state.set(`${n}`, true, { ttlMs: 1_000 })
@@ -283,7 +283,7 @@ test('without a quota a namespace can fill the store, and health names it', asyn
 })
 
 test('configuring a namespace leaves its codec open until the application uses it', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
   const read = async () => (await fetch(`${url}/v1/namespaces/io/state/k`)).json()

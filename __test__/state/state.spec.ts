@@ -6,9 +6,9 @@ import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { Cluster, type StateChange } from '../../ts/index.js'
 import { hostOf } from '../../ts/state/state.js'
-import { createTestCluster, faults } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 interface Schema {
@@ -49,7 +49,7 @@ test('set(), get(), has(), delete() and size work on a single member', async (t)
 })
 
 test('writes beyond the bandwidth budget are marked as backlogged and counted', async (t) => {
-  await using tc = await createPatientCluster(2, { bandwidth: { bytesPerSecondMax: 10_000 } })
+  await using tc = await createSteadyCluster(2, { bandwidth: { bytesPerSecondMax: 10_000 } })
   const [writer, other] = tc.clusters
   if (writer === undefined || other === undefined) return t.fail()
   t.false(writer.state.set('first', 1).backlogged)
@@ -331,7 +331,7 @@ test('watch() rejects on abort and ends when the member stops', async (t) => {
 })
 
 test('a write is read and watched on every other member', async (t) => {
-  await using tc = await createPatientCluster<Schema>(3)
+  await using tc = await createSteadyCluster<Schema>(3)
   const [a, b, c] = tc.clusters as [Cluster<Schema>, Cluster<Schema>, Cluster<Schema>]
   const watches = [b, c].map((cluster) => take<StateChange>(cluster.state.watch('flags/'), 1))
   const { version } = a.state.set('flags/beta', { on: true })
@@ -345,7 +345,7 @@ test('a write is read and watched on every other member', async (t) => {
 })
 
 test('spread() resolves when the requested number of peers have the version or a newer one', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   t.is(a.metrics().talk.pollsSent, 0, 'nothing is sent unless somebody waits')
   const first = a.state.set('k', 1)
@@ -364,18 +364,18 @@ test('spread() resolves when the requested number of peers have the version or a
   tc.isolate(2)
   a.state.set('k', 4)
   await a.state.spread('k', { members: 1 })
-  await t.throwsAsync(a.state.spread('k', { members: 2, timeoutMs: 2_000 }), {
+  await t.throwsAsync(a.state.spread('k', { members: 2, timeoutMs: OUTLASTS_STALL_MS }), {
     code: 'ERR_HEARSAY_TIMEOUT',
     message:
-      "replication of 'k' timed out after 2000 ms with 1 of 2 acknowledgements: no acknowledgement from m2. The write was applied and will keep replicating; do not repeat it.",
+      "replication of 'k' timed out after 6000 ms with 1 of 2 acknowledgements: no acknowledgement from m2. The write was applied and will keep replicating; do not repeat it.",
   })
   tc.heal()
-  await a.state.spread('k', { members: 2, timeoutMs: 20_000 })
+  await a.state.spread('k', { members: 2, timeoutMs: 60_000 })
 })
 
 test('spread() without a count waits for all live members, even as they join and leave', async (t) => {
   // The isolated member must outlive the timeout and the join below.
-  await using tc = await createTestCluster(4, { failureDetector: { patienceMs: 8_000 } })
+  await using tc = await createSteadyCluster(4, { failureDetector: { patienceMs: 15_000 } })
   const [a] = tc.clusters as [Cluster]
   a.state.set('k', 1)
   await a.state.spread('k', { timeoutMs: 60_000 })
@@ -383,10 +383,10 @@ test('spread() without a count waits for all live members, even as they join and
   tc.isolate(3)
   a.state.set('k', 2)
   await a.state.spread('k', { others: 2, timeoutMs: 60_000 })
-  await t.throwsAsync(a.state.spread('k', { timeoutMs: 2_000 }), {
+  await t.throwsAsync(a.state.spread('k', { timeoutMs: OUTLASTS_STALL_MS }), {
     code: 'ERR_HEARSAY_TIMEOUT',
     message:
-      /^replication of 'k' timed out after 2000 ms with 2 of 3 acknowledgements: no acknowledgement from m3\./,
+      /^replication of 'k' timed out after 6000 ms with 2 of 3 acknowledgements: no acknowledgement from m3\./,
   })
   const spread = a.state.spread('k', { timeoutMs: 60_000 }).then(() => a.members().map(({ name }) => name))
   await tc.add({ name: 'new' })

@@ -8,6 +8,7 @@ import { checkClusterOptions } from '../../ts/options/check.js'
 import { child } from '../support/child.js'
 import { freeAddress, freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
+import { makeSteady } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const test = anyTest as TestFn<{ directory: string; clusters: Cluster[] }>
@@ -27,7 +28,7 @@ type Context = { context: { directory: string; clusters: Cluster[] } }
 
 async function start(t: Context, name: string, options: ClusterOptions = {}): Promise<Cluster> {
   const storage = { path: join(t.context.directory, name) }
-  const cluster = await Cluster.start({ name, storage, ...options })
+  const cluster = makeSteady(await Cluster.start({ name, storage, ...options }))
   t.context.clusters.push(cluster)
   return cluster
 }

@@ -12,6 +12,7 @@ import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { hearsay } from '../support/cli.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const FIXTURES = fileURLToPath(new URL('fixtures', import.meta.url))
@@ -62,6 +63,8 @@ async function assertData(t: ExecutionContext, cluster: Cluster, orders: number)
   t.falsy(await new Promise((done) => sessions.set('logged-out', session as never, done)))
   t.is(await get('logged-out'), null)
 }
+
+staggerTests()
 
 for (const release of Object.keys(RELEASES) as Release[]) {
   test(`directories of the previous release open whole, and updates wait for the voter that they name (${release})`, async (t) => {

@@ -1,8 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import test from 'ava'
 import { Cluster, type HearsayError } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 
 const increment = (n = 0) => n + 1
 const codeOf = (result: PromiseSettledResult<unknown>) =>
@@ -15,7 +15,7 @@ staggerTests()
 test.serial(
   'concurrent updates on all members return distinct numbers, and every member reads the latest',
   async (t) => {
-    await using cluster = await createTestCluster(3)
+    await using cluster = await createSteadyCluster(3)
     const count = async ({ state }: Cluster) => {
       const numbers: number[] = []
       for (let i = 0; i < 10; i++) {
@@ -34,7 +34,7 @@ test.serial(
 )
 
 test('exactly one of the callers that take a value concurrently gets it', async (t) => {
-  await using cluster = await createTestCluster(3)
+  await using cluster = await createSteadyCluster(3)
   await cluster.clusters[0]?.state.update('token', () => 'secret')
   const taken: unknown[] = []
   const take = ({ state }: Cluster) => state.update('token', (old) => void taken.push(old))
@@ -110,8 +110,10 @@ test('each function runs in the async context of its caller', async (t) => {
 })
 
 test.serial('updates of more keys than the concurrency limit all complete', async (t) => {
-  await using cluster = await createTestCluster(2)
-  const keys = Array.from({ length: 600 }, (_, i) => `k${i}`)
+  // This profile has the longest leases.
+  await using cluster = await createSteadyCluster(2, { profile: 'wan' })
+  // A member updates at most 256 keys concurrently.
+  const keys = Array.from({ length: 300 }, (_, i) => `k${i}`)
   // The timeout includes the wait behind all other updates.
   const long = { timeoutMs: 100_000 }
   // A member that is short of CPU can lose the lock of a key. The caller then repeats the update.
@@ -157,7 +159,7 @@ test('update() rejects invalid arguments with a typed error and changes nothing'
 })
 
 test('an update of a key that never existed leaves no tombstone', async (t) => {
-  await using cluster = await createTestCluster(2)
+  await using cluster = await createSteadyCluster(2)
   const [{ state }] = cluster.clusters as [Cluster]
   t.is(await state.update('missing', (old) => old), undefined)
   await t.throwsAsync(state.spread('missing'), {
@@ -167,7 +169,7 @@ test('an update of a key that never existed leaves no tombstone', async (t) => {
 })
 
 test('values too long for a datagram are updated, and one over the limit fails only its own call', async (t) => {
-  await using cluster = await createTestCluster(3, { limits: { valueBytesMax: 100_000 } })
+  await using cluster = await createSteadyCluster(3, { limits: { valueBytesMax: 100_000 } })
   const grow = (text = '') => text + 'x'.repeat(10_000)
   for (const { state } of cluster.clusters) await state.update('text', grow)
   const [{ state }] = cluster.clusters as [Cluster]

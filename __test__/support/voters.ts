@@ -1,4 +1,5 @@
 import type { Cluster } from '../../ts/index.js'
+import { PATIENT } from './steady.js'
 import { until } from './until.js'
 
 /**
@@ -7,4 +8,10 @@ import { until } from './until.js'
  */
 export function untilAllVote(clusters: readonly Pick<Cluster, 'voters'>[]): Promise<void> {
   return until(() => clusters.every((cluster) => cluster.voters().length === clusters.length))
+}
+
+/** Takes the first lock, and waits until all members vote. Later locks then meet no change of the voters. */
+export async function settleVoters(clusters: readonly Pick<Cluster, 'lock' | 'voters'>[]): Promise<void> {
+  await clusters[0]?.lock('settle the voters', () => {}, PATIENT)
+  await untilAllVote(clusters)
 }

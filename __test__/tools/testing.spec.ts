@@ -7,6 +7,7 @@ import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
+import { PATIENT } from '../support/steady.js'
 
 const fast = {
   failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },
@@ -23,7 +24,7 @@ test('createTestCluster() starts members that see each other and converge', asyn
   )
   for (const cluster of tc.clusters) t.is(cluster.size, 5)
   tc.clusters[1]?.state.set('k', 'v')
-  await tc.converged()
+  await tc.converged(PATIENT)
   for (const cluster of tc.clusters) t.is(cluster.state.get('k'), 'v')
   t.is(new Set(tc.clusters.map((cluster) => cluster.root())).size, 1)
 })
@@ -57,10 +58,10 @@ test('options may depend on the member index, and add() can override them', asyn
     ['db-1'],
   )
   const added = await tc.add({ name: 'late' })
-  await tc.clusters[0]?.waitFor({ members: 3, timeoutMs: 10_000 })
+  await tc.clusters[0]?.waitFor({ members: 3, timeoutMs: 60_000 })
   t.is(added.self.name, 'late')
   t.is(added.self.tags.n, '2')
-  await tc.converged()
+  await tc.converged(PATIENT)
 })
 
 test('a restarted member keeps its index, name, address and options, and gets the state', async (t) => {
@@ -115,7 +116,7 @@ test('partition() splits the member lists, and heal() merges them and their keys
   const revived = once(a, 'memberRevived')
   tc.heal()
   await revived
-  await tc.converged({ timeoutMs: 30_000 })
+  await tc.converged({ timeoutMs: 60_000 })
   for (const cluster of tc.clusters)
     t.deepEqual(cluster.state.entries(), [
       ['left', 1],
@@ -131,7 +132,7 @@ test('an isolated member rejoins after heal()', async (t) => {
   tc.isolate(2)
   await alone
   tc.heal()
-  await tc.converged({ timeoutMs: 30_000 })
+  await tc.converged({ timeoutMs: 60_000 })
   t.is(tc.clusters[2]?.size, 3)
 })
 
@@ -150,7 +151,7 @@ test('a cluster converges despite packet loss and delay', async (t) => {
   tc.loss(0.2)
   tc.delay(50)
   tc.clusters[0]?.state.set('k', 'v')
-  await tc.converged({ timeoutMs: 20_000 })
+  await tc.converged({ timeoutMs: 60_000 })
   t.true((tc.clusters[0]?.metrics().dropped.fault ?? 0) > 0)
   tc.heal()
 })
@@ -160,7 +161,7 @@ test('peers detect a killed member, and converged() ignores it', async (t) => {
   const died = once(tc.clusters[0] as Cluster, 'memberDied')
   await tc.kill(1)
   await died
-  await tc.converged({ timeoutMs: 20_000 })
+  await tc.converged({ timeoutMs: 60_000 })
   t.is(tc.running.length, 2)
   t.throws(() => tc.cut(0, 3), { code: 'ERR_HEARSAY_ARGUMENT', message: 'no member has the index 3' })
   // Fault injection skips members that have stopped, including those that left by themselves.
@@ -183,7 +184,7 @@ test('faults() injects faults into one member and validates its arguments', asyn
   faults(a).cut([b.self.address])
   await died
   faults(a).heal()
-  await tc.converged({ timeoutMs: 30_000 })
+  await tc.converged({ timeoutMs: 60_000 })
   t.throws(() => faults(a).cut(['localhost:1']), {
     code: 'ERR_HEARSAY_ARGUMENT',
     message: /'localhost:1' is not the 'ip:port'/,

@@ -39,11 +39,15 @@ function childrenOf(pid) {
   return threads.flatMap((thread) => readProc(pid, `task/${thread}/children`).match(/\d+/g) ?? []).map(Number)
 }
 
-/** @type {(pid: number) => number[]} */
-const treeOf = (pid) => [pid, ...childrenOf(pid).flatMap(treeOf)]
-
 /** @type {(pid: number, command: RegExp) => boolean} */
 const runs = (pid, command) => command.test(readProc(pid, 'cmdline').replaceAll('\0', ' '))
+
+/**
+ * A process and its descendants. Those on a terminal are omitted, because `script` stops for good when its child is paused.
+ *
+ * @type {(pid: number) => number[]}
+ */
+const treeOf = (pid) => (runs(pid, /^script /) ? [] : [pid, ...childrenOf(pid).flatMap(treeOf)])
 
 /** @type {(pid: number) => boolean} */
 const isTestProcess = (pid) => runs(pid, AVA_WORKER) || runs(pid, RUST_TEST)
@@ -95,7 +99,8 @@ if (program === undefined || process.platform !== 'linux') {
 
 const command = spawn(program, args, { stdio: 'inherit', env: { ...process.env, HEARSAY_TEST_STALLS: '1' } })
 command.on('exit', (code) => process.exit(code ?? 1))
-for (const signal of /** @type {const} */ (['SIGINT', 'SIGTERM'])) process.on(signal, () => command.kill(signal))
+for (const signal of /** @type {const} */ (['SIGINT', 'SIGTERM']))
+  process.on(signal, () => command.kill(signal))
 process.on('exit', () => {
   for (const pid of paused) resume(pid)
 })

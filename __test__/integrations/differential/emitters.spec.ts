@@ -8,7 +8,7 @@ import { HearsayPubSub } from '../../../ts/integrations/graphql-subscriptions.js
 import { HearsayEmitter } from '../../../ts/integrations/mqemitter.js'
 import { eventTarget } from '../../../ts/integrations/pubsub.js'
 import type { TestCluster } from '../../../ts/testing.js'
-import { createPatientCluster } from '../../support/cluster.js'
+import { createSteadyCluster } from '../../support/steady.js'
 import { type Application, type Call, compare, type Pick, SERVERS, several, type Untyped } from './compare.js'
 
 /** Difference: payloads are copied as JSON, with dates, BigInts and bytes. */
@@ -19,7 +19,7 @@ const END = 'end'
 
 let tc: TestCluster
 test.before(async () => {
-  tc = await createPatientCluster(3)
+  tc = await createSteadyCluster(3)
 })
 test.after.always(() => tc[Symbol.asyncDispose]())
 

@@ -12,7 +12,7 @@ import { RateLimiterMemory, RateLimiterRes } from 'rate-limiter-flexible'
 import { fastifyStore, HearsayStore, HearsayThrottlerStorage } from '../../../ts/integrations/rate-limit.js'
 import { RateLimiterHearsay } from '../../../ts/integrations/rate-limiter-flexible.js'
 import type { TestCluster } from '../../../ts/testing.js'
-import { createPatientCluster } from '../../support/cluster.js'
+import { createSteadyCluster } from '../../support/steady.js'
 import {
   type Application,
   type Call,
@@ -31,7 +31,7 @@ const ODD_KEYS = ['', '::1', 'a b', 'ключ', 'x'.repeat(300), 'cut \ud83d', '
 let tc: TestCluster
 let advance: (ms: number) => number
 test.before(async () => {
-  tc = await createPatientCluster(3)
+  tc = await createSteadyCluster(3)
   advance = stopClock()
 })
 test.after.always(() => {

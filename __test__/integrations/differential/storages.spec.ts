@@ -6,7 +6,7 @@ import { createStorage } from 'unstorage'
 import { type Cache, cache, KeyvStore } from '../../../ts/cache/index.js'
 import { hearsayDriver } from '../../../ts/integrations/unstorage.js'
 import type { TestCluster } from '../../../ts/testing.js'
-import { catchUpAfterFallback, createPatientCluster } from '../../support/cluster.js'
+import { createSteadyCluster } from '../../support/steady.js'
 import { until } from '../../support/until.js'
 import {
   type Application,
@@ -37,7 +37,7 @@ async function haveCachesOpened(): Promise<boolean> {
 }
 
 test.before(async () => {
-  tc = await createPatientCluster(3)
+  tc = await createSteadyCluster(3)
   caches = tc.clusters.map((cluster) => cache(cluster, 'items', { timeoutMs: 60_000 }))
   // Difference: while a server opens its cache, a new value can be lost, and calls can be reordered.
   await until(haveCachesOpened)
@@ -212,14 +212,12 @@ test.serial('unstorage on the shared state behaves as with its memory driver', (
       hearsay: {
         ...unstorageApplication(storages),
         async observe(server) {
-          await catchUpAfterFallback(tc)
           // Watchers report changes in order, so they are up to date once they have this one.
           const [key, value] = [`${base}end`, `tick ${++ticks}`]
           await storages[server]?.setItem(key, value)
           await until(() => mirrors.every((items) => items.get(key) === value), { everyMs: 1 })
           for (const items of mirrors) items.delete(key)
           await storages[server]?.removeItem(key)
-          await catchUpAfterFallback(tc)
           return mirrors.map((items) => Object.fromEntries(items))
         },
         close: () => Promise.all(storages.map((storage) => storage.dispose())),

@@ -1,0 +1,19 @@
+import type { ExecutionContext } from 'ava'
+import { performance } from '../../ts/common/timers.js'
+
+/**
+ * Slows the library's clock a hundredfold until the test ends, so that no deadline passes on it. Returns a function
+ * that skips a minute. The test must be serial, because the whole file shares that clock.
+ */
+export function slowClock(t: ExecutionContext): () => void {
+  const { now } = performance
+  const start = now()
+  let skippedMs = 0
+  performance.now = () => start + skippedMs + (now() - start) / 100
+  t.teardown(() => {
+    performance.now = now
+  })
+  return () => {
+    skippedMs += 60_000
+  }
+}
