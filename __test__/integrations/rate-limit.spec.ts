@@ -10,46 +10,30 @@ import type { RateLimitOptions } from '../../ts/integrations/rate-limit/options.
 import { fastifyStore, HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { responsivenessOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { gate } from '../support/gate.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION, PATIENT, restoreTimeouts } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 40 }, (_, n) => `client ${n}`)
-
-/** A long timeout, because busy machines respond slowly. */
-const PATIENT = { timeoutMs: 60_000 }
 
 const READ = { act: 'read', windowMs: 0, max: 0, over: 'nothing' }
 
 const spaceOf = (cluster: Cluster) => cluster.namespace('rate-limit', { codec: 'json' })
 
-/**
- * Waits until no peer holds a report of an earlier block of these members. It would say that they run no limiter,
- * so the peer would own their keys too.
- */
-const untilLimitersKnown = (clusters: readonly Cluster[]): Promise<unknown> =>
-  Promise.all(
-    clusters.map((cluster) =>
-      until(
-        () => responsivenessOf(cluster).ownEpisode() === 0 || nativeOf(cluster).blockedLoops().isResumeKnown,
-      ),
-    ),
-  )
-
-async function stores(clusters: readonly Cluster[], options?: RateLimitOptions): Promise<Store[]> {
+function stores(clusters: readonly Cluster[], options?: RateLimitOptions): Store[] {
   const created = clusters.map((cluster) => new HearsayStore(cluster, { ...PATIENT, ...options }))
   for (const store of created) store.init({ windowMs: 600_000, limit: 100 })
-  await untilLimitersKnown(clusters)
   return created
 }
 
-/** Extends the fixed timeouts of handovers. Returns a set that collects the keys that have been handed over. */
+/** Returns a set that collects the keys that have been handed over. */
 function watchHandovers(clusters: readonly Cluster[]): Set<string> {
   const keys = new Set<string>()
   for (const space of clusters.map(spaceOf)) {
     const request = space.request.bind(space)
     space.request = (async (member: string, topic: string, payload: [string][], options?: object) => {
-      const answer = await request(member, topic, payload, { ...options, ...PATIENT })
+      const answer = await request(member, topic, payload, options)
       if (topic === 'take') for (const [key] of payload) keys.add(key)
       return answer
     }) as typeof request
@@ -62,9 +46,8 @@ const hits = async (store: Store, key: string): Promise<number> => (await store.
 staggerTests()
 
 test('servers share their counts, and continue from them when an owner dies', async (t) => {
-  await using tc = await createPatientCluster(3)
-  watchHandovers(tc.clusters)
-  const [a, b, c] = (await stores(tc.clusters)) as [Store, Store, Store]
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
+  const [a, b, c] = stores(tc.clusters) as [Store, Store, Store]
   for (const key of KEYS) {
     t.is(await hits(a, key), 1)
     t.is(await hits(b, key), 2)
@@ -92,36 +75,59 @@ test('servers share their counts, and continue from them when an owner dies', as
 })
 
 test('a burst of hits after an outage adds the locally counted hits once', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [caller, owner] = tc.clusters as [Cluster, Cluster]
-  const [a, b] = (await stores(tc.clusters)) as [Store, Store]
-  const [impatient] = (await stores([caller], { timeoutMs: 20 })) as [Store]
+  const [a, b] = stores(tc.clusters) as [Store, Store]
+  const [impatient] = stores([caller], { timeoutMs: 20 }) as [Store]
   const ring = caller.ring()
   const [key = '', lost = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
   t.is(await hits(b, key), 1)
+  await hits(b, probe)
 
   tc.partition([0], [1])
-  // After one timeout, the caller skips the owner. No hit times out while the owner reports a block.
-  await until(async () => {
-    await hits(impatient, lost)
-    return responsivenessOf(caller).isOverdue('rateLimit', owner.self.name)
-  })
+  // After one timeout, the caller skips the owner.
+  await hits(impatient, lost)
   for (let n = 1; n <= 5; n++) t.is(await hits(a, key), n)
-  await hits(b, probe)
   tc.heal()
-  // The background report of the local hits can time out meanwhile, and the caller then skips the owner again.
-  await until(
-    async () => (await a.get?.(probe)) && !responsivenessOf(caller).isOverdue('rateLimit', owner.self.name),
-  )
+  await until(() => a.get?.(probe))
 
   await Promise.all(Array.from({ length: 10 }, () => hits(a, key)))
+  // The burst can overtake a background report of the local hits.
+  await until(async () => ((await b.get?.(key))?.totalHits ?? 0) >= 1 + 5 + 10)
   t.is((await b.get?.(key))?.totalHits, 1 + 5 + 10)
+})
+
+test('the report of locally counted hits outlasts the timeout of a hit', async (t) => {
+  await using tc = await createSteadyCluster(2)
+  const { caller, owner, a, b, key, view, skipOwner } = callerAndOwner(tc.clusters)
+  const [impatient] = stores([caller], { timeoutMs: 1_000 }) as [Store]
+  t.is(await hits(b, key), 1)
+  skipOwner()
+  for (const count of [1, 2]) t.is(await hits(a, key), count)
+
+  // The owner answers its probe by datagram, before the stream to it works again.
+  restoreTimeouts(caller)
+  tc.partition([0], [1])
+  const reported = gate()
+  const space = spaceOf(caller)
+  const request = space.request.bind(space)
+  space.request = ((member: string, topic: string, payload: { alone?: number }, options?: object) => {
+    if (payload.alone) reported.open()
+    return request(member, topic, payload, options)
+  }) as typeof request
+  view.clearOverdue('rateLimit', owner.self.name)
+  await reported.opened
+  await impatient.get?.(key)
+  tc.heal()
+
+  await until(async () => (await b.get?.(key))?.totalHits !== 1)
+  t.is((await b.get?.(key))?.totalHits, 3)
 })
 
 for (const late of ['announcement', 'query of the owner', 'response'] as const)
   test(`locally counted hits survive a late ${late}`, async (t) => {
-    await using tc = await createPatientCluster(2)
-    const { caller, owner, a, b, key, view, skipOwner, handedOver } = await callerAndOwner(tc.clusters)
+    await using tc = await createSteadyCluster(2)
+    const { caller, owner, a, b, key, view, skipOwner, handedOver } = callerAndOwner(tc.clusters)
     for (const count of [1, 2, 3]) t.is(await hits(b, key), count)
 
     const response = late === 'response' && a.get?.(key)
@@ -137,14 +143,14 @@ for (const late of ['announcement', 'query of the owner', 'response'] as const)
   })
 
 test('an announcement overrides an earlier report that its sender runs no limiter', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const [former, owner] = tc.clusters as [Cluster, Cluster]
-  const [a] = (await stores([former])) as [Store]
+  const [a] = stores([former]) as [Store]
   const ring = former.ring()
   const key = KEYS.find((one) => ring.owner(one) === owner.self.name) as string
   responsivenessOf(former).report = () => ({ id: owner.self.id, episode: 1, forMs: 900, uses: () => false })
   t.is(await hits(a, key), 1)
-  const [b] = (await stores([owner])) as [Store]
+  const [b] = stores([owner]) as [Store]
   await spaceOf(owner).request(former.self.name, 'count', { ...READ, key, isOpening: true }, PATIENT)
   for (const count of [2, 4]) t.deepEqual([await hits(a, key), await hits(b, key)], [count, count + 1])
 })
@@ -181,7 +187,7 @@ function holdNextRequest(cluster: Cluster): () => Promise<unknown> {
 /** Two servers, and two keys of the second. Both have hit `probe`, so they are connected. */
 async function connectedToOwner(clusters: readonly Cluster[]) {
   const [caller, owner] = clusters as [Cluster, Cluster]
-  const [a, b] = (await stores(clusters)) as [Store, Store]
+  const [a, b] = stores(clusters) as [Store, Store]
   const ring = caller.ring()
   const [key = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
   await hits(b, probe)
@@ -191,7 +197,7 @@ async function connectedToOwner(clusters: readonly Cluster[]) {
 
 for (const isLateFirst of [true, false])
   test(`hits that time out count once if they arrive ${isLateFirst ? 'before' : 'after'} later hits`, async (t) => {
-    await using tc = await createPatientCluster(2)
+    await using tc = await createSteadyCluster(2)
     const { caller, a, b, key } = await connectedToOwner(tc.clusters)
     const late = []
     // The second request also carries the hit that was counted locally after the first.
@@ -210,7 +216,7 @@ for (const isLateFirst of [true, false])
 test.serial(
   'a hit counts once if its silent owner is declared dead, and then gets the request',
   async (t) => {
-    await using tc = await createTestCluster(2)
+    await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)
     const { caller, a, b, key, probe } = await connectedToOwner(tc.clusters)
 
     const space = spaceOf(caller)
@@ -235,9 +241,9 @@ test.serial(
 )
 
 test('a hit goes to the next owner if its owner is killed during the request', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [caller, next, owner] = tc.clusters as [Cluster, Cluster, Cluster]
-  const [a, b] = (await stores(tc.clusters)) as [Store, Store]
+  const [a, b] = stores(tc.clusters) as [Store, Store]
   const ring = caller.ring()
   const key = KEYS.find(
     (one) => `${ring.owners(one, 2)}` === `${owner.self.name},${next.self.name}`,
@@ -279,9 +285,9 @@ test('lost requests neither lift a block nor make a count negative', (t) => {
 })
 
 test('a late leave notice does not take the keys from the next process with that name', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const [caller, owner, former] = tc.clusters as [Cluster, Cluster, Cluster]
-  const [a, b] = (await stores(tc.clusters)) as [Store, Store]
+  const [a, b] = stores(tc.clusters) as [Store, Store]
   const notices = new Map<string, unknown>()
   spaceOf(caller).subscribe('gone', (notice, { from }) => notices.set(from, notice))
   await former.leave(PATIENT)
@@ -293,9 +299,9 @@ test('a late leave notice does not take the keys from the next process with that
 })
 
 test.serial('creating limiters does not connect the members', async (t) => {
-  await using tc = await createPatientCluster(10)
+  await using tc = await createSteadyCluster(10)
   const metrics = () => tc.clusters.map((cluster) => cluster.metrics())
-  await stores(tc.clusters)
+  stores(tc.clusters)
   await until(() => metrics().every((m) => m.talk.requestsReceived >= 9 || m.messages.streamsOpen >= 9))
   // An announcement to a member that stalls for a second is retried over a stream.
   const streams = metrics().reduce((sum, { messages }) => sum + messages.streamsOpen, 0)
@@ -303,11 +309,11 @@ test.serial('creating limiters does not connect the members', async (t) => {
 })
 
 test('a member owns no keys until it creates a limiter', async (t) => {
-  await using tc = await createPatientCluster(3)
+  await using tc = await createSteadyCluster(3)
   const handedOver = watchHandovers(tc.clusters)
-  const [a, b] = (await stores(tc.clusters.slice(0, 2), { prefix: 'login ' })) as [Store, Store]
+  const [a, b] = stores(tc.clusters.slice(0, 2), { prefix: 'login ' }) as [Store, Store]
   for (const key of KEYS) t.deepEqual([await hits(a, key), await hits(b, key)], [1, 2])
-  const [c] = (await stores(tc.clusters.slice(2), { prefix: 'login ' })) as [Store]
+  const [c] = stores(tc.clusters.slice(2), { prefix: 'login ' }) as [Store]
   const ring = (tc.clusters[2] as Cluster).ring()
   const moved = KEYS.map((key) => `login ${key}`).filter((key) => ring.owner(key) === 'm2')
   await until(() => moved.every((key) => handedOver.has(key)))
@@ -323,8 +329,8 @@ test('a member owns no keys until it creates a limiter', async (t) => {
 test.serial(
   'servers share a count even if many members without a limiter precede them on the ring',
   async (t) => {
-    await using tc = await createPatientCluster(18)
-    const [a, b] = (await stores(tc.clusters.slice(0, 2))) as [Store, Store]
+    await using tc = await createSteadyCluster(18)
+    const [a, b] = stores(tc.clusters.slice(0, 2)) as [Store, Store]
     const ring = (tc.clusters[0] as Cluster).ring()
     let key = ''
     for (let n = 0; ring.owners(key, 18)[16] !== 'm1' || ring.owners(key, 18)[17] !== 'm0'; n++)
@@ -354,9 +360,9 @@ test('a full table evicts the oldest window, windows expire, and long keys stay 
 })
 
 test('resetAll() clears one limiter on all servers, and no TTL exceeds the window', async (t) => {
-  await using tc = await createPatientCluster(3)
-  const [a, b] = (await stores(tc.clusters, { prefix: 'a ' })) as [Store, Store]
-  const [other] = (await stores(tc.clusters, { prefix: 'b ' })) as [Store]
+  await using tc = await createSteadyCluster(3)
+  const [a, b] = stores(tc.clusters, { prefix: 'a ' }) as [Store, Store]
+  const [other] = stores(tc.clusters, { prefix: 'b ' }) as [Store]
   const keys = [...KEYS, 'x'.repeat(100)]
   for (const key of keys)
     t.deepEqual([await hits(a, key), await hits(b, key), await hits(other, key)], [1, 2, 1])
@@ -388,9 +394,8 @@ async function app(t: ExecutionContext, cluster: Cluster): Promise<FastifyInstan
 }
 
 test.serial('Fastify servers share their counts, with a separate limit for each route', async (t) => {
-  await using tc = await createPatientCluster(2)
+  await using tc = await createSteadyCluster(2)
   const servers = await Promise.all(tc.clusters.map((cluster) => app(t, cluster)))
-  await untilLimitersKnown(tc.clusters)
   const request = async (url: string): Promise<unknown[][]> => {
     const found: unknown[][] = []
     for (const server of [...servers, ...servers]) {
@@ -416,10 +421,10 @@ test.serial('Fastify servers share their counts, with a separate limit for each 
 })
 
 /** Two servers, and a key of the second. `skipOwner` makes the first count locally. */
-async function callerAndOwner(clusters: readonly Cluster[]) {
+function callerAndOwner(clusters: readonly Cluster[]) {
   const [caller, owner] = clusters as [Cluster, Cluster]
   const handedOver = watchHandovers(clusters)
-  const [a, b] = (await stores(clusters)) as [Store, Store]
+  const [a, b] = stores(clusters) as [Store, Store]
   const ring = caller.ring()
   const key = KEYS.find((one) => ring.owner(one) === owner.self.name) as string
   const view = responsivenessOf(caller)
@@ -428,8 +433,8 @@ async function callerAndOwner(clusters: readonly Cluster[]) {
 }
 
 test('a handover reports locally counted hits without a further hit on that server', async (t) => {
-  await using tc = await createPatientCluster(2)
-  const { caller, owner, a, b, key, view, skipOwner } = await callerAndOwner(tc.clusters)
+  await using tc = await createSteadyCluster(2)
+  const { caller, owner, a, b, key, view, skipOwner } = callerAndOwner(tc.clusters)
   skipOwner()
   for (const count of [1, 2]) t.is(await hits(a, key), count)
   view.clearOverdue('rateLimit', owner.self.name)
@@ -439,8 +444,8 @@ test('a handover reports locally counted hits without a further hit on that serv
 })
 
 test('a late response adds to the count of a server that still skips the owner', async (t) => {
-  await using tc = await createPatientCluster(2)
-  const { a, b, key, skipOwner } = await callerAndOwner(tc.clusters)
+  await using tc = await createSteadyCluster(2)
+  const { a, b, key, skipOwner } = callerAndOwner(tc.clusters)
   for (const count of [1, 2, 3]) t.is(await hits(b, key), count)
   const response = a.get?.(key)
   skipOwner()

@@ -47,6 +47,11 @@ const KEY_LENGTH_MAX = 64
 const HASHED_PREFIX = '#'
 /** Timeout of one message that hands hit counts over to their new owner. */
 const TRANSFER_TIMEOUT_MS = 1_000
+/**
+ * Timeout of the background report of hits that were counted locally. No client waits for it, and hits whose
+ * request times out are not sent again, because they could count twice.
+ */
+const REPORT_TIMEOUT_MS = 10_000
 /** Maximum number of counts in one transfer message. */
 const TRANSFER_BATCH_MAX = 200
 /** While searching for counts to hand over, how many keys are checked before yielding to the event loop. */
@@ -480,12 +485,12 @@ export class Counters {
   }
 
   /** Only a request adds the locally counted hits, and the client's next one may go to another server. */
-  async #reportLocalHits(keys: readonly string[]): Promise<void> {
+  async #reportLocalHits(keys: readonly string[], timeoutMs?: number): Promise<void> {
     const read = { act: 'read', windowMs: 0, max: 0, over: 'nothing' } as const
     await Promise.all(
       keys.map(async (key) => {
         const { alone, limiter, limit } = this.#counts.find(key) ?? {}
-        if (alone) await this.#requestCount({ ...read, key, limiter, limit }, undefined)
+        if (alone) await this.#requestCount({ ...read, key, limiter, limit }, timeoutMs)
       }),
     )
   }
@@ -503,8 +508,9 @@ export class Counters {
       this.#unreported.delete(owner)
       // Otherwise the change of the hash ring hands the counts over.
       const all = this.#owners.isLive(owner) ? [...keys] : []
+      const timeoutMs = this.#roundTrips.timeoutMs(REPORT_TIMEOUT_MS, { member: owner })
       for (let from = 0; from < all.length; from += TRANSFER_BATCH_MAX)
-        await this.#reportLocalHits(all.slice(from, from + TRANSFER_BATCH_MAX))
+        await this.#reportLocalHits(all.slice(from, from + TRANSFER_BATCH_MAX), timeoutMs)
     } catch {
       // The cluster has stopped.
     }
