@@ -60,16 +60,17 @@ for (const [clock, aheadMs] of [
     test(`a renewal by ${method} undoes no concurrent write, ${clock}`, async (t) => {
       const { tc, clusters, servers, untilStored } = await start(t, aheadMs)
       const [writer, renewer] = servers
-      tc.delay(100)
+      // `set` is a renewal only if it has the content that its server has, so no write may arrive before it.
+      tc.isolate(1)
       const written = IDS.map((sid) => writer.set(sid, withCart('book'), HOUR_MS, PATIENT_MS))
       await sleep(3)
-      // `set` is a renewal only if it has the content that its server has.
-      const stale = IDS.filter((sid) => cartOn(renewer, sid) === 'empty')
-      await Promise.all([...stale.map((sid) => renewer[method](sid, withCart('empty'), HOUR_MS)), ...written])
+      const renewed = IDS.map((sid) => renewer[method](sid, withCart('empty'), HOUR_MS))
+      for (const sid of IDS) t.is(storedOn(clusters[1], sid)?.cart, 'empty')
+      tc.heal()
+      await Promise.all([...renewed, ...written])
       for (const server of servers) for (const sid of IDS) t.is(cartOn(server, sid), 'book')
       // The renewer has corrected its replica before it confirmed the writes.
-      for (const sid of stale) t.is(storedOn(clusters[1], sid)?.cart, 'book')
-      tc.heal()
+      for (const sid of IDS) t.is(storedOn(clusters[1], sid)?.cart, 'book')
       await tc.converged({ timeoutMs: 60_000 })
       await untilStored('book')
     })
