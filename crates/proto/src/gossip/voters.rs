@@ -13,18 +13,15 @@ use super::retention::generate_member_id;
 use crate::health::scan_interval;
 use crate::rng::Rng;
 use crate::shared::config::Config;
-use crate::shared::member::{DECLINES_TO_VOTE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, Profile, READS_SILENT};
+use crate::shared::member::{
+    DECLINES_TO_VOTE, HAS_LOCKS, HAS_LONG_LEASES, HAS_SHORT_LEASES, ID_HAS_HOST_HASH, MemberId, Profile,
+    READS_SILENT,
+};
 use crate::shared::wire::{
     HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_STALE, HEADER_UNREADY, Header,
 };
 use crate::state::updates::UpdateRule;
 use crate::time::{Mono, Now};
-
-/// Capability bit: the member has the lock leases of the profiles `local` and `lan` (`L32`). The previous release sets
-/// neither this bit nor [`HAS_LONG_LEASES`].
-pub(super) const HAS_SHORT_LEASES: u64 = 1 << 62;
-/// Capability bit: the member has the lock leases of the profile `wan` (`L32`).
-pub(super) const HAS_LONG_LEASES: u64 = 1 << 58;
 
 /// Bit offset within a member ID of the hash that identifies the member's machine. The hash sits in the
 /// middle, because the lower 32 bits set the ring position and the top bits order the IDs, so both must stay

@@ -111,6 +111,11 @@ pub const REPAIRS_BY_STREAM: u64 = 1 << 50;
 pub const ID_HAS_HOST_HASH: u64 = 1 << 53;
 /// Capability bit: the member votes only while no other member can (`L12`).
 pub const DECLINES_TO_VOTE: u64 = 1 << 57;
+/// Capability bit: the member has the lock leases of the profiles `local` and `lan` (`L32`). The previous release sets
+/// neither this bit nor [`HAS_LONG_LEASES`].
+pub const HAS_SHORT_LEASES: u64 = 1 << 62;
+/// Capability bit: the member has the lock leases of the profile `wan` (`L32`).
+pub const HAS_LONG_LEASES: u64 = 1 << 58;
 /// Capability bit: the member has a storage directory, and reports the list of lock voters that it has saved
 /// there (`U12`).
 pub const HAS_STORAGE: u64 = 1 << 59;

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use crate::gossip::Gossip;
-use crate::gossip::voters::{HAS_LONG_LEASES, HAS_SHORT_LEASES};
 use crate::health::scan_interval;
-use crate::shared::member::MemberId;
+use crate::shared::member::{HAS_LONG_LEASES, HAS_SHORT_LEASES, MemberId};
 use crate::time::{Mono, Now};
 
 /// Describes the live peers whose profile has other leases than this member's.

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use super::network::{World, config};
 use crate::Config;
-use crate::gossip::voters::HAS_SHORT_LEASES;
-use crate::shared::member::{HAS_LOCKS, Tags};
+use crate::shared::member::{HAS_LOCKS, HAS_SHORT_LEASES, Tags};
 
 const KEY: u128 = 1;
 
