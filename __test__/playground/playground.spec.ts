@@ -1,7 +1,10 @@
 // The playground's server and measurements. `system/playground.spec.ts` tests its page.
 import test, { type ExecutionContext } from 'ava'
+import { nativeOf } from '../../ts/addon/natives.js'
+import type { Cluster } from '../../ts/index.js'
 import { KEYS_MAX, MEMBERS_MAX } from '../../ts/playground/model.js'
 import { servePlayground } from '../../ts/playground/server.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { ask } from '../support/http.js'
 import { until } from '../support/until.js'
 
@@ -114,44 +117,78 @@ test.serial('hours of samples and actions do not make the view grow', async (t) 
   t.deepEqual(await lengthsAfter(100), [120, 60, 16, 1_200])
 })
 
-test.serial('writes are kept for each mode, with the copies that the members counted', async (t) => {
-  const { playground } = await serve(t, 4)
-  for (const mode of ['push', 'pull'] as const) {
-    await playground.act({ type: 'configure', settings: { mode, intervalMs: 50, delayMs: 0 } })
-    const { fleet, meter } = playground.experiment
-    const copies = (): number =>
-      fleet.running.reduce((sum, { cluster }) => {
-        const { rumors, antiEntropy } = cluster.metrics()
-        return sum + rumors.recordsSent + antiEntropy.recordsSent
-      }, 0)
-    await until(() => meter.idleMs > 1_000)
-    const before = copies()
-    await playground.act({ type: 'write', member: 'm2', key: 'mode', value: mode })
-    await until(() => playground.view.gossip.latest?.cost !== 'measuring', { everyMs: 100 })
-    t.like(playground.view.gossip.latest, { mode, members: 4, cost: { copies: copies() - before } })
-    // Each copy has at least the key, the value and a version of 16 bytes.
-    const cost = playground.view.gossip.latest?.cost as { bytes: number; copies: number }
-    t.true(cost.bytes > 24 * cost.copies, JSON.stringify(cost))
+test.serial('undisturbed writes are kept for each mode', async (t) => {
+  const { playground } = await serve(t, 3)
+  const write = async (value: string): Promise<void> => {
+    await playground.act({ type: 'write', member: 'm2', key: 'mode', value })
+    await until(() => playground.view.gossip.latest?.isFinished, { everyMs: 100 })
   }
-  t.like(playground.view.gossip.byMode, [{ value: 'push' }, { value: 'pull' }])
+  const kept = (): string[] =>
+    playground.view.gossip.byMode.map(({ settings, durationsMs }) => `${settings.mode} ${durationsMs.length}`)
+  for (const mode of ['push', 'pull'] as const) {
+    await playground.act({
+      type: 'configure',
+      settings: { mode, intervalMs: 50, delayMs: 0, settleMs: 60_000 },
+    })
+    await write(mode)
+  }
+  await write('again')
+  t.deepEqual(kept(), ['push 1', 'pull 2'])
+
+  // Another network starts a new series.
+  await playground.act({ type: 'configure', settings: { delayMs: 1 } })
+  await write('later')
+  t.deepEqual(kept(), ['push 1', 'pull 1'])
+
+  // A write that a fault may have held back does not stand for its mode.
+  await playground.act({ type: 'configure', settings: { mode: 'tree', settleMs: 1_000 } })
+  await playground.act({ type: 'silence', member: 'm3' })
+  await playground.act({ type: 'write', member: 'm2', key: 'mode', value: 'held back' })
+  await playground.act({ type: 'resume', member: 'm3' })
+  await until(() => playground.view.gossip.latest?.isFinished, { everyMs: 100 })
+  t.deepEqual(kept(), ['push 1', 'pull 1'])
 
   // A restarted member has the write once its replica has.
   await playground.act({ type: 'kill', member: 'm1' })
   t.like(playground.view.cluster.members[0], { condition: 'killed', hasWrite: false })
   await playground.act({ type: 'restart', member: 'm1' })
   await until(() => playground.experiment.fleet.node('m1').cluster.state.has('mode'))
-  t.like(playground.view.cluster.members[0], { condition: 'running', hasWrite: true, arrivalMs: null })
+  t.like(playground.view.cluster.members[0], { condition: 'running', hasWrite: true })
+})
 
-  // A write that a fault holds back does not stand for its mode.
-  await playground.act({ type: 'silence', member: 'm4' })
-  await playground.act({ type: 'delete', member: 'm2', key: 'mode' })
-  await playground.act({ type: 'resume', member: 'm4' })
-  await until(() => playground.experiment.spread?.hasReachedAll)
-  playground.experiment.sample()
-  t.like(playground.view.gossip, {
-    latest: { value: null, cost: 'unknown' },
-    byMode: [{ value: 'push' }, { value: 'pull' }],
-  })
+test.serial('a delete is recorded, and copies for a silenced member are lost', async (t) => {
+  const { playground } = await serve(t, 2)
+  const settings = { mode: 'push', flush: true, intervalMs: 50, delayMs: 0, settleMs: 1_000 } as const
+  await playground.act({ type: 'configure', settings })
+  await playground.act({ type: 'write', member: 'm1', key: 'a', value: 'b' })
+  await until(() => playground.view.gossip.latest?.isFinished, { everyMs: 100 })
+  await playground.act({ type: 'silence', member: 'm2' })
+  await playground.act({ type: 'delete', member: 'm1', key: 'a' })
+  const { spread } = playground.experiment
+  await until(() => spread?.isHot === false && spread.view.flights.length > 0)
+  t.true(spread?.view.flights.every(({ isLost }) => isLost))
+  t.is(spread?.view.receipts.length, 1)
+
+  await playground.act({ type: 'resume', member: 'm2' })
+  await until(() => spread?.view.isFinished && playground.view.walk, { everyMs: 100 })
+  t.like(spread?.view.receipts, [{ member: 'm1' }, { member: 'm2', from: 'm1', way: 'repaired' }])
+  // So few keys are listed without a walk.
+  t.like(playground.view.walk, { nodes: { length: 1 }, keys: [{ key: 'a', to: 'm2' }] })
+})
+
+test.serial('the tap is off outside the playground, and reveals no value', async (t) => {
+  await using members = await createPatientCluster(2)
+  const [writer, reader] = members.clusters as [Cluster, Cluster]
+  const tap = nativeOf(writer)
+  writer.state.set('before', 1)
+  await until(() => reader.state.has('before'))
+  t.deepEqual(tap.drainTap(), { packets: [], missed: 0 })
+  tap.startTap()
+  writer.state.set('visible', 'secret')
+  await until(() => reader.state.has('visible'))
+  const tapped = JSON.stringify(tap.drainTap())
+  t.regex(tapped, /"keys":\["visible"\]/)
+  t.notRegex(tapped, /secret/)
 })
 
 test.serial('a member that starts while its peers are silenced joins once they are back', async (t) => {

@@ -5,7 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import ava, { type ExecutionContext } from 'ava'
-import type { Browser } from 'playwright-core'
+import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
+import { nativeOf } from '../../ts/addon/natives.js'
+import { STYLES } from '../../ts/playground/model.js'
 import { servePlayground } from '../../ts/playground/server.js'
 import { STORIES } from '../../ts/playground/stories.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
@@ -15,6 +17,7 @@ import { until } from '../support/until.js'
 const MARKUP = '<img src=x onerror="window.hurt=1">'
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const test = hasBrowser ? ava : ava.skip
+const serial = hasBrowser ? ava.serial : ava.skip
 
 let browser: Browser | undefined
 ava.before(async () => {
@@ -22,13 +25,13 @@ ava.before(async () => {
 })
 ava.after.always(() => browser?.close())
 
-/** Opens a playground of five members until the end of the test. */
-async function open(t: ExecutionContext) {
+/** Opens a playground until the end of the test. */
+async function open(t: ExecutionContext, members = 5, options: BrowserContextOptions = {}) {
   t.timeout(900_000)
   const html = readFileSync(join(root, 'dist/playground.html'))
-  const { url, playground, close } = await servePlayground({ port: 0, members: 5, html })
+  const { url, playground, close } = await servePlayground({ port: 0, members, html })
   t.teardown(close)
-  const page = await (browser as Browser).newPage({ viewport: { width: 1_366, height: 768 } })
+  const page = await (browser as Browser).newPage({ viewport: { width: 1_280, height: 800 }, ...options })
   t.teardown(() => page.close())
   page.setDefaultTimeout(180_000)
   const errors: string[] = []
@@ -37,6 +40,128 @@ async function open(t: ExecutionContext) {
   await page.goto(url)
   return { page, playground, errors }
 }
+
+/** Settings with which a busy machine causes neither suspicions nor repairs. */
+const PATIENT = { heartbeatMs: 5_000, threshold: 16, settleMs: 60_000 }
+/** Gossip has stopped after this long. The relay tree pauses for a second before it sends its summaries. */
+const SILENCE_MS = 3_000
+const PHONE = { viewport: { width: 390, height: 844 }, reducedMotion: 'reduce' } as const
+
+const textsOf = (page: Page, selector: string): Promise<string[]> => page.locator(selector).allTextContents()
+const numberIn = (text = ''): number => Number(text.replace(/\D/g, ''))
+const sum = (numbers: readonly number[]): number => numbers.reduce((total, n) => total + n, 0)
+
+/** Steps through the whole recording by keyboard. Returns the sender and kind of each packet on the stage. */
+async function stepThrough(page: Page): Promise<{ from: string; kind: string }[]> {
+  const slider = page.getByRole('slider')
+  await page.getByRole('button', { name: 'Replay' }).waitFor()
+  const steps = Number(await slider.getAttribute('max'))
+  const drawn = new Map<string, { from: string; kind: string }>()
+  for (let step = 0; step <= steps; step++) {
+    await slider.press(step === 0 ? 'Home' : 'ArrowRight')
+    await page.locator(`#player[data-position="${step}"]`).waitFor()
+    const flights = await page
+      .locator('.flight')
+      .evaluateAll((all) => all.map(({ dataset }) => ({ ...dataset })))
+    for (const { flight = '', from = '', kind = '' } of flights) drawn.set(flight, { from, kind })
+  }
+  return [...drawn.values()]
+}
+
+serial('the drawn messages of each gossip style are those that the members counted', async (t) => {
+  const { page, playground, errors } = await open(t, 6, PHONE)
+  await page.getByLabel('Slow motion').uncheck()
+  const COPIES = ['pushed', 'pulled', 'redundant', 'lost']
+  for (const [style, possible] of [
+    ['relay tree', ['pushed', 'redundant', 'ack', 'summary', 'request']],
+    ['push', ['pushed', 'redundant', 'lost']],
+    ['pull', ['pulled', 'redundant', 'poll', 'summary', 'request']],
+    ['push-pull', ['pushed', 'pulled', 'redundant', 'poll', 'summary', 'request']],
+  ] as const) {
+    const settings = { ...STYLES[style], ...PATIENT, fanout: 2, intervalMs: 200, delayMs: 10, lossPercent: 0 }
+    await playground.act({ type: 'configure', settings })
+    const { fleet, meter } = playground.experiment
+    const counters = () => fleet.nodes.map(({ cluster }) => cluster.metrics())
+    await until(() => meter.idleMs >= SILENCE_MS)
+    // Push sends nothing but copies, so each lost packet is one.
+    if (style === 'push') await playground.act({ type: 'configure', settings: { lossPercent: 20 } })
+    const before = counters()
+    await page.getByLabel('Value').fill(style)
+    await page.keyboard.press('Enter')
+    await until(() => playground.view.gossip.latest?.isFinished && meter.idleMs >= SILENCE_MS)
+    await until(
+      async () => numberIn((await textsOf(page, '#spread dd'))[3]) === playground.view.gossip.latest?.bytes,
+    )
+    const drawn = await stepThrough(page)
+    const after = counters()
+    const counted = (read: (metrics: (typeof after)[number]) => number | undefined): number[] =>
+      after.map((metrics, at) => (read(metrics) ?? 0) - (read(before[at] ?? metrics) ?? 0))
+    const drawnOf = (...kinds: string[]): number[] =>
+      fleet.nodes.map(
+        ({ name }) => drawn.filter(({ from, kind }) => from === name && kinds.includes(kind)).length,
+      )
+
+    t.deepEqual(
+      drawnOf(...COPIES),
+      counted(({ rumors }) => rumors.recordsSent),
+      style,
+    )
+    t.deepEqual(
+      drawnOf('summary'),
+      counted(({ messagesSent }) => messagesSent.ihave),
+      style,
+    )
+    t.deepEqual(
+      drawnOf('request'),
+      counted(({ messagesSent }) => messagesSent.want),
+      style,
+    )
+    t.deepEqual(
+      drawnOf('ack'),
+      counted(({ messagesSent }) => messagesSent.relayAck),
+      style,
+    )
+    // Members also poll before and after the spread.
+    t.true(sum(drawnOf('poll')) <= sum(counted(({ messagesSent }) => messagesSent.rumorPoll)), style)
+    t.is(sum(drawnOf(...possible)), drawn.length, style)
+    t.is(sum(drawnOf('pushed', 'pulled')), 5, style)
+    t.is(await page.locator('.delivery').count(), 5, style)
+
+    const [, , copies, bytes] = (await textsOf(page, '#spread dd')).map(numberIn)
+    t.is(copies, sum(drawnOf(...COPIES)), style)
+    t.is(sum((await textsOf(page, '.packets td:nth-child(2)')).map(numberIn)), drawn.length, style)
+    t.is(sum((await textsOf(page, '.packets td:nth-child(3)')).map(numberIn)), bytes as number, style)
+    t.true((bytes as number) <= sum(counted(({ traffic }) => traffic.bytesSent)), style)
+  }
+
+  for (const tab of await page.getByRole('tab').all()) {
+    const { x = 0, width = 0 } = (await tab.boundingBox()) ?? {}
+    t.true(width > 0 && x + width <= PHONE.viewport.width)
+  }
+  const { height: textHeight = 0 } = (await page.locator('#spread .chart text').first().boundingBox()) ?? {}
+  t.true(textHeight >= 11, `chart text is ${textHeight} px high`)
+  t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0)
+  await page.getByRole('button', { name: 'Kill' }).press('Enter')
+  await page.getByRole('button', { name: /^m1: killed/ }).waitFor()
+  t.is(await page.evaluate('document.activeElement.id'), 'kill')
+  t.deepEqual(errors, [])
+})
+
+serial('the page reports the packets that the tap had no room for', async (t) => {
+  const { page, playground } = await open(t, 2)
+  await playground.act({ type: 'configure', settings: { ...PATIENT, delayMs: 0 } })
+  const { cluster } = playground.experiment.fleet.node('m1')
+  t.false(await page.locator('#missed').isVisible())
+  const sent = (): number =>
+    cluster.metrics().socket.datagramBytesSent + cluster.metrics().socket.frameBytesSent
+  // The playground cannot drain the taps while this blocks the event loop.
+  for (const enough = sent() + 4 * 2 ** 20; sent() < enough; ) {
+    for (let n = 0; n < 100; n++) cluster.namespace('flood').state.set(`${n}`, 'x'.repeat(1_000))
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20)
+  }
+  await page.locator('#missed', { hasText: /The tap overflowed: [\d,]+ packet/ }).waitFor()
+  t.true(playground.view.cluster.packetsMissed > 0)
+})
 
 test('the page writes a key, silences a member until it is dead, and splits and heals the cluster', async (t) => {
   const { page, playground, errors } = await open(t)
@@ -76,14 +201,14 @@ test('the page writes a key, silences a member until it is dead, and splits and 
   await press('Reconnect')
   await page.getByText('m3 looks alive to 4 of 4 peers').waitFor()
 
-  await page.getByRole('tab', { name: 'Ring and repair' }).click()
+  await page.getByRole('tab', { name: 'Replicas' }).click()
   await press('Add 1,000 sample keys')
   await until(() => all.every((name) => member(name).state.size === 1_001 && member(name).size === 5))
   await press('Split')
+  await until(() => all.every((name, at) => member(name).size === (at < 3 ? 3 : 2)))
   await write('m1', 'color', 'red')
-  await write('m2', 'size', 'large')
+  await write('m2', MARKUP, 'large')
   await write('m5', 'color', 'blue')
-  await until(() => member('m1').size === 3 && member('m4').size === 2)
   await shows('.root code', () => ['m1', 'm4'].map((name) => member(name).root().slice(0, 8)))
   t.not(member('m1').root(), member('m4').root())
   await shows('#sides li', () =>
@@ -95,22 +220,37 @@ test('the page writes a key, silences a member until it is dead, and splits and 
     ),
   )
   await shows('.current tr:has(.differs) td', () => [
-    'color',
-    'red',
-    'blue',
-    'differs',
-    'size',
-    'large',
-    'no value',
-    'differs',
+    ...[MARKUP, 'large', MARKUP, 'differs'],
+    ...['color', 'red', 'blue', 'differs'],
   ])
   t.deepEqual([member('m1').state.get('color'), member('m4').state.get('color')], ['red', 'blue'])
 
   await press('Heal')
+  await until(() => !playground.experiment.replicas.isRepairing && playground.view.walk, { everyMs: 200 })
+  await page.getByRole('button', { name: 'Replay' }).waitFor()
+  // The first session that moved a key is shown. Another one may have moved the other key.
+  const moved = playground.view.walk?.keys.map(({ key }) => key) ?? []
+  t.true(moved.length > 0 && moved.every((key) => [MARKUP, 'color'].includes(key)), `${moved}`)
+  for (const key of moved) {
+    t.true((await textsOf(page, '#walk')).join().includes(key))
+    // The first two hex digits of a key's ID are its path from the root.
+    const leaf = Math.floor((nativeOf(member('m1')).rumorOf(key)?.id ?? 0) / 2 ** 40)
+    for (const node of [
+      `[data-level="1"][data-index="${leaf >> 4}"]`,
+      `[data-level="2"][data-index="${leaf}"]`,
+    ])
+      t.is(await page.locator(`.node.is-differs${node}`).count(), 2, 'one in each tree')
+  }
+  t.is(await page.locator('.node[data-level="1"]').count(), 32)
+  t.true((await page.locator('.node.is-differs').count()) <= 2 * (1 + 2 + 2))
+  await page.locator('#walk button').first().press('Enter')
+  await until(async () => (await page.locator('.node.is-open').count()) === 16, { everyMs: 200 })
+
+  await page.getByRole('tab', { name: 'Merkle' }).press('ArrowLeft')
   await page.getByText('equal roots after').waitFor()
   for (const name of all)
-    t.deepEqual([member(name).state.get('color'), member(name).state.get('size')], ['blue', 'large'])
-  await shows('.differences td:last-child', () => ['blue last written by m5', 'large last written by m2'])
+    t.deepEqual([member(name).state.get('color'), member(name).state.get(MARKUP)], ['blue', 'large'])
+  await shows('.differences td:last-child', () => ['large last written by m2', 'blue last written by m5'])
   await shows('.moved', () => [`2 keys moved, of ${member('m1').state.size.toLocaleString('en')}`])
   await shows('.root code', () => [member('m5').root().slice(0, 8)])
   const { repairBytes = 0, stateBytes = 0 } = playground.view.partition.repair ?? {}
@@ -119,7 +259,7 @@ test('the page writes a key, silences a member until it is dead, and splits and 
   t.is(await page.evaluate('window.hurt'), undefined)
   t.is(await page.locator('img').count(), 0)
   t.deepEqual(errors, [])
-  for (const width of [1_366, 1_024, 400]) {
+  for (const width of [1_280, 1_024, 390]) {
     await page.setViewportSize({ width, height: 768 })
     t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0, `${width} px`)
   }
@@ -139,7 +279,7 @@ test('a story plays from one click', async (t) => {
   const { page, errors } = await open(t)
   await page.getByRole('button', { name: 'Split and heal' }).click()
   await page.getByText('Finished.').waitFor()
-  t.true(await page.getByText('last written by m5').isVisible())
+  t.true(await page.locator('#trees .node.is-differs').first().isVisible())
   t.deepEqual(errors, [])
 })
 

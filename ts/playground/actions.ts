@@ -1,4 +1,4 @@
-import { type Check, integer, object, oneOf, wrong } from '../common/check.js'
+import { boolean, type Check, integer, object, oneOf, wrong } from '../common/check.js'
 import { type Action, KEY_LENGTH_MAX, MODES, PHI_MODELS, RANGES, VALUE_LENGTH_MAX } from './model.js'
 
 const textOf =
@@ -15,11 +15,15 @@ const settings = object({
   mode: oneOf(...MODES),
   fanout: within('fanout'),
   intervalMs: within('intervalMs'),
+  flush: boolean,
+  hotRounds: within('hotRounds'),
+  settleMs: within('settleMs'),
   model: oneOf(...PHI_MODELS),
   threshold: within('threshold'),
   heartbeatMs: within('heartbeatMs'),
   verdict: oneOf('patient', 'prompt'),
   delayMs: within('delayMs'),
+  jitterMs: within('jitterMs'),
   lossPercent: within('lossPercent'),
 })
 const member = textOf(1, 16)

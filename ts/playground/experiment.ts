@@ -2,8 +2,10 @@ import { BoundedMap } from '../common/bounded.js'
 import { attempt } from '../common/errors.js'
 import type { Member } from '../common/member.js'
 import { monotonicEpochMs } from '../common/timers.js'
+import type { ModeComparison } from './comparison.js'
 import { DetectionTracker } from './detection.js'
 import { Fleet, type Node, rejection } from './fleet.js'
+import { HeartbeatTracker } from './heartbeats.js'
 import { Meter } from './meter.js'
 import {
   KEYS_MAX,
@@ -11,14 +13,14 @@ import {
   type LogLine,
   type MemberAction,
   type MemberView,
-  type Mode,
   SAMPLE,
   type Settings,
-  type Spread,
 } from './model.js'
 import { ReplicaTracker } from './replicas.js'
 import { optionsOf } from './settings.js'
 import { SpreadTracker } from './spread.js'
+import { WalkTracker } from './walks.js'
+import { Wiretap } from './wiretap.js'
 
 const LOG_LINES_MAX = 60
 /** Maximum status changes that are remembered, so that each is logged for its first observer only. */
@@ -38,7 +40,10 @@ const now = (): number => Math.round(monotonicEpochMs())
 export class Experiment {
   readonly meter: Meter = new Meter()
   readonly detection: DetectionTracker
+  readonly heartbeats: HeartbeatTracker
   readonly replicas: ReplicaTracker
+  readonly walks: WalkTracker = new WalkTracker()
+  readonly wiretap: Wiretap = new Wiretap()
   /** The newest line comes first. */
   readonly log: LogLine[] = []
   #fleet!: Fleet
@@ -46,22 +51,23 @@ export class Experiment {
   #spread: SpreadTracker | undefined
   /** Whether no fault has affected the latest write, so that it can stand for its mode. */
   #isComparable = false
-  readonly #byMode: Map<Mode, Spread>
+  readonly #comparison: ModeComparison
   readonly #writes = new Map<string, { writer: string; value: string | null }>()
   readonly #reported = new BoundedMap<string, true>(REPORTED_MAX)
 
-  private constructor(settings: Settings, byMode: Map<Mode, Spread>) {
+  private constructor(settings: Settings, comparison: ModeComparison) {
     this.#settings = settings
-    this.#byMode = byMode
+    this.#comparison = comparison
     this.detection = new DetectionTracker(settings.threshold)
+    this.heartbeats = new HeartbeatTracker(settings.threshold)
     this.replicas = new ReplicaTracker(this.#writes)
   }
 
-  /** Starts `count` members. Each write that reaches all of them is stored in `byMode`. */
-  static async start(count: number, settings: Settings, byMode: Map<Mode, Spread>): Promise<Experiment> {
-    const experiment = new Experiment(settings, byMode)
+  /** Starts `count` members. Each write that reaches all of them is added to `comparison`. */
+  static async start(count: number, settings: Settings, comparison: ModeComparison): Promise<Experiment> {
+    const experiment = new Experiment(settings, comparison)
     experiment.#fleet = await Fleet.start(count, optionsOf(settings), (node) => experiment.#follow(node))
-    experiment.fleet.setNetwork(settings)
+    experiment.#applyNetwork()
     experiment.#note('action', `Started ${count} ${count === 1 ? 'member' : 'members'}`)
     experiment.sample()
     return experiment
@@ -88,7 +94,6 @@ export class Experiment {
       side: node.side,
       liveness: this.detection.liveness(node),
       hasWrite: running.includes(node) && this.#spread?.isOn(node.cluster) === true,
-      arrivalMs: this.#spread?.arrivalMs(node.cluster) ?? null,
     }))
   }
 
@@ -97,32 +102,41 @@ export class Experiment {
     const at = now()
     this.meter.sample(this.fleet, at)
     this.detection.sample(this.fleet, at)
-    this.replicas.sample(this.fleet, this.meter.totals)
-    const spread = this.#spread
-    spread?.sample(this.meter)
-    if (this.#isComparable && spread?.hasReachedAll) this.#byMode.set(spread.view.mode, spread.view)
+    this.replicas.sample(this.fleet, at)
+  }
+
+  /** Reads the members' packets, and what changes as quickly. Call it before each write or fault too. */
+  listen(): void {
+    const [{ fleet }, spread, at] = [this, this.#spread, monotonicEpochMs()]
+    const missedBefore = this.wiretap.missed
+    for (const event of this.wiretap.poll(fleet, at, this.#settings.delayMs)) {
+      spread?.observe(event)
+      this.walks.observe(event)
+      this.heartbeats.observe(event)
+      this.replicas.countPacket(event)
+    }
+    if (this.wiretap.missed > missedBefore) this.#isComparable = false
+    this.heartbeats.sample(fleet, at)
+    spread?.sample(at)
+    if (this.#isComparable && spread?.view.isFinished) this.#comparison.add(spread.view)
   }
 
   /** Writes a key on a member, or deletes it if `value` is null. */
   write(writer: string, key: string, value: string | null): void {
     const { fleet } = this
-    const { cluster } = fleet.runningNode(writer)
-    const { state } = cluster
+    const node = fleet.runningNode(writer)
+    const { state } = node.cluster
     if (key.startsWith(SAMPLE.prefix)) throw rejection(`keys that begin with ${SAMPLE.prefix} are reserved`)
     if (value === null && !state.has(key)) throw rejection(`${writer} has no value for this key`)
     if (!this.#writes.has(key) && this.#writes.size >= KEYS_MAX)
       throw rejection(`the playground tracks at most ${KEYS_MAX} keys: overwrite one, or reset`)
-    this.meter.sample(fleet, now())
-    const isAlone = this.meter.idleMs > 0
-    const version = value === null ? void state.delete(key) : state.set(key, value).version
+    const at = monotonicEpochMs()
+    if (value === null) state.delete(key)
+    else state.set(key, value)
     this.#writes.set(key, { writer, value })
-    this.#spread?.disturb()
-    const { mode, delayMs } = this.#settings
-    const members = fleet.running.map((node) => node.cluster)
-    const write = { key, value, writer, mode, delayMs, version }
-    this.#spread = new SpreadTracker(write, cluster, members, this.meter.totals)
-    this.#isComparable = !fleet.isSplit && members.length === fleet.connected.length
-    if (!this.#isComparable || !isAlone) this.#spread.disturb()
+    this.#spread = new SpreadTracker({ key, value, writer: node, at }, fleet.running, this.#settings)
+    this.#isComparable = !fleet.isSplit && fleet.running.length === fleet.connected.length
+    this.walks.awaitNext()
     this.#note('action', value === null ? `${writer} deleted ${key}` : `${writer} wrote ${key} = ${value}`)
   }
 
@@ -143,6 +157,7 @@ export class Experiment {
         if (node.condition === 'silenced') throw rejection(`${name} is already silenced`)
         fleet.setSilenced(node, true)
         this.detection.mark(name, { at: now(), kind: 'silenced' })
+        this.heartbeats.beginRise(fleet, name, this.#settings.jitterMs)
         return this.#disturb(`Silenced ${name}: it runs, but all its packets are dropped`)
       case 'resume':
         if (node.condition !== 'silenced') throw rejection(`${name} is not silenced`)
@@ -169,29 +184,35 @@ export class Experiment {
   split(): void {
     this.fleet.split()
     this.replicas.forgetRepair()
+    this.walks.forget()
     for (const { name } of this.fleet.connected) this.detection.mark(name, { at: now(), kind: 'split' })
     this.#disturb('Split the network in two')
   }
 
   heal(): void {
     if (!this.fleet.isSplit) throw rejection('the cluster is not split')
-    this.meter.sample(this.fleet, now())
-    this.replicas.beginRepair(this.fleet, this.meter.totals)
+    this.replicas.beginRepair(this.fleet, now())
     this.fleet.heal()
     this.#disturb('Healed the network')
   }
 
-  /** Applies settings that differ only in delay and loss. */
+  /** Applies settings that differ only in the network. */
   setNetwork(settings: Settings): void {
+    const { delayMs, jitterMs, lossPercent } = settings
     this.#settings = settings
-    this.fleet.setNetwork(settings)
-    this.#disturb(`The network has ${settings.delayMs} ms of delay and ${settings.lossPercent}% loss`)
+    this.#applyNetwork()
+    this.#disturb(`The network has ${delayMs} ms of delay, ${jitterMs} ms of jitter and ${lossPercent}% loss`)
   }
 
-  /** Logs an action whose traffic spoils the running measurements. */
+  #applyNetwork(): void {
+    this.fleet.setNetwork(this.#settings)
+    if (this.#settings.mode === 'tree') this.fleet.warmUpTree()
+  }
+
+  /** Logs an action after which the running measurements no longer show an undisturbed cluster. */
   #disturb(text: string): void {
     this.#isComparable = false
-    this.#spread?.disturb()
+    this.walks.awaitNext()
     this.meter.disturb()
     this.#note('action', text)
   }
@@ -203,14 +224,13 @@ export class Experiment {
   /** Subscribes to a member's events and changes. Both finish when it stops. */
   #follow(node: Node): void {
     const { name, cluster } = node
+    this.wiretap.attach(cluster)
     for (const [event, status, text] of STATUS_EVENTS)
       cluster.on(event, (member) => this.#report(node, member, status, text))
     cluster.on('error', (error) => this.#note('dead', `${name}: ${error.message}`))
     const watch = async (): Promise<void> => {
-      for await (const change of cluster.state.watch()) {
-        this.#spread?.observe(cluster, change, now())
+      for await (const change of cluster.state.watch())
         this.replicas.observe(cluster, change, change.origin !== name)
-      }
     }
     watch().catch((error: Error) => this.#note('dead', `${name}: ${error.message}`))
   }

@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto'
-import { isRunning } from '../addon/natives.js'
+import { isRunning, nativeOf } from '../addon/natives.js'
 import type { Cluster } from '../cluster.js'
-import { HearsayError } from '../common/errors.js'
+import { attempt, HearsayError } from '../common/errors.js'
 import type { ClusterOptions } from '../options/options.js'
 import { createTestCluster, faults, type TestCluster } from '../testing.js'
-import { type Condition, MEMBERS_MAX } from './model.js'
+import { type Condition, MEMBERS_MAX, type Network } from './model.js'
 
 /** A member's place in the playground, which outlives its restarts. */
 export interface Node {
@@ -19,12 +19,15 @@ export interface Node {
 /** The error for an action that is impossible at the moment. */
 export const rejection = (text: string): HearsayError => new HearsayError('ERR_HEARSAY_ARGUMENT', text)
 
+const isCut = (a: Node, b: Node): boolean =>
+  a !== b && (a.side !== b.side || a.condition === 'silenced' || b.condition === 'silenced')
+
 /** The members of the playground, and the faults between them. Calls must not overlap. */
 export class Fleet {
   readonly nodes: Node[] = []
   readonly #members: TestCluster
   readonly #onStart: (node: Node) => void
-  #network = { delayMs: 0, lossPercent: 0 }
+  #network: Network = { delayMs: 0, jitterMs: 0, lossPercent: 0 }
 
   private constructor(members: TestCluster, onStart: (node: Node) => void) {
     this.#members = members
@@ -73,6 +76,12 @@ export class Fleet {
     const node = this.node(name)
     if (!this.running.includes(node)) throw rejection(`${name} is not running: restart it first`)
     return node
+  }
+
+  /** Whether a packet can travel between these members now. */
+  connects(from: string, to: string): boolean {
+    const [a, b] = [this.node(from), this.node(to)]
+    return isRunning(a.cluster) && isRunning(b.cluster) && !isCut(a, b)
   }
 
   async add(): Promise<Node> {
@@ -124,12 +133,26 @@ export class Fleet {
     this.#injectFaults()
   }
 
-  setNetwork({ delayMs, lossPercent }: { delayMs: number; lossPercent: number }): void {
-    this.#network = { delayMs, lossPercent }
+  setNetwork(network: Network): void {
+    this.#network = network
     this.#injectFaults()
-    // The members joined without this delay. A write on each teaches every link of the relay tree its round
-    // trip, or the user's first write would be retransmitted several times.
-    for (const { name, cluster } of this.connected) cluster.namespace('warm-up').state.set(name, delayMs)
+  }
+
+  /** Draws a new delay for what each member sends next. Frequent calls make the jitter. */
+  varyDelays(): void {
+    const { delayMs, jitterMs } = this.#network
+    if (jitterMs === 0) return
+    for (const { cluster } of this.running)
+      attempt(() => nativeOf(cluster).faultDelay(delayMs + Math.random() * jitterMs, 0))
+  }
+
+  /**
+   * Teaches every link of the relay tree its round trip, with a write on each member. After a change of the
+   * delay, the user's first write would otherwise be retransmitted several times.
+   */
+  warmUpTree(): void {
+    for (const { name, cluster } of this.connected)
+      cluster.namespace('warm-up').state.set(name, this.#network.delayMs)
   }
 
   stop(): Promise<void> {
@@ -155,8 +178,6 @@ export class Fleet {
    * reset.
    */
   #injectFaults(): void {
-    const isCut = (a: Node, b: Node): boolean =>
-      a !== b && (a.side !== b.side || a.condition === 'silenced' || b.condition === 'silenced')
     for (const node of this.running) {
       const own = faults(node.cluster)
       own.heal()

@@ -8,38 +8,18 @@ const HISTORY_DELAY_MS = 1_500
 /** The idle rate covers this much time at least and at most. */
 const IDLE_MIN_MS = 2_000
 const IDLE_MAX_MS = 10_000
-/** The weight that earlier samples keep in the size of a background message. */
-const FADE = 0.97
 
 /** What all members have sent. */
 export interface Totals {
   at: number
   bytes: number
-  /** Records sent in full. */
-  copies: number
-  /** Those of them that were retransmissions. */
-  repeats: number
-  /** Heartbeats, pings, their acknowledgements and polls, which an idle cluster sends too. */
-  background: number
   pings: number
-  /** All other messages, and frames. */
-  foreground: number
-  repairBytes: number
   /** Any sign of replication or of a join. It stays the same while the cluster is idle. */
   activity: number
 }
 
 type Counts = Omit<Totals, 'at'>
-const NOTHING: Counts = {
-  bytes: 0,
-  copies: 0,
-  repeats: 0,
-  background: 0,
-  pings: 0,
-  foreground: 0,
-  repairBytes: 0,
-  activity: 0,
-}
+const NOTHING: Counts = { bytes: 0, pings: 0, activity: 0 }
 
 /** Adds up the members' traffic counters, and measures what they send when idle. */
 export class Meter {
@@ -47,8 +27,6 @@ export class Meter {
   readonly #counted = new WeakMap<Cluster, Counts>()
   /** The totals of each sample since the last activity. */
   #idle: Totals[] = []
-  /** A fading sum of the samples that had only background messages. */
-  #background = { bytes: 0, messages: 0 }
   #startedAt: number | undefined
   #lastPoint: Totals | undefined
   readonly #history: Traffic['history'] = []
@@ -61,12 +39,6 @@ export class Meter {
   /** How long no member has replicated anything, in milliseconds. */
   get idleMs(): number {
     return this.#totals.at - (this.#idle[0] ?? this.#totals).at
-  }
-
-  /** The mean bytes of a background message. Undefined until a sample has had no other messages. */
-  get backgroundSize(): number | undefined {
-    const { bytes, messages } = this.#background
-    return messages === 0 ? undefined : bytes / messages
   }
 
   get view(): Traffic {
@@ -85,18 +57,9 @@ export class Meter {
     let isGossiping = false
     for (const { cluster } of running) {
       const { traffic, rumors, antiEntropy, detector, messagesSent } = cluster.metrics()
-      const { heartbeat = 0, ack = 0, ping = 0, rumorPoll = 0, roundTrip = 0, inquiryAck = 0 } = messagesSent
-      const background = heartbeat + ack + ping + rumorPoll
-      const all = Object.values(messagesSent).reduce((sum, n) => sum + n, traffic.framesSent)
       const counts: Counts = {
         bytes: traffic.bytesSent + traffic.frameBytesSent,
-        copies: rumors.recordsSent + antiEntropy.recordsSent,
-        repeats: rumors.recordsRepeated,
-        background,
-        // These two kinds travel with heartbeats and their acknowledgements.
-        foreground: all - background - roundTrip - inquiryAck,
-        pings: ping,
-        repairBytes: antiEntropy.bytesSent,
+        pings: messagesSent.ping ?? 0,
         activity: rumors.recordsSent + rumors.idsSent + antiEntropy.bytesSent + detector.joins,
       }
       const before = this.#counted.get(cluster) ?? NOTHING
@@ -107,12 +70,6 @@ export class Meter {
     // Members measure a changed delay with a burst of pings.
     const isMeasuring = totals.pings - this.#totals.pings > running.length
     if (isGossiping || isMeasuring || totals.activity !== this.#totals.activity) this.#idle = []
-    if (totals.foreground === this.#totals.foreground && !isMeasuring) {
-      this.#background = {
-        bytes: FADE * this.#background.bytes + totals.bytes - this.#totals.bytes,
-        messages: FADE * this.#background.messages + totals.background - this.#totals.background,
-      }
-    }
     this.#totals = totals
     this.#idle = [...this.#idle.filter((earlier) => at - earlier.at <= IDLE_MAX_MS), totals]
     if (this.idleMs >= IDLE_MIN_MS) this.#measureIdle(fleet)

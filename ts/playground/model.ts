@@ -19,6 +19,10 @@ export const PHI_MODELS = ['normal', 'exponential', 'pekko'] as const
 export interface Algorithms {
   mode: Mode
   fanout: number
+  /** Whether a member passes a write on immediately, instead of in its next round. The tree always does. */
+  flush: boolean
+  /** The rounds in which a member gossips a write before it grows cold. 0 selects the mode's own rule. */
+  hotRounds: number
   model: (typeof PHI_MODELS)[number]
   threshold: number
   heartbeatMs: number
@@ -26,18 +30,31 @@ export interface Algorithms {
   verdict: 'patient' | 'prompt'
 }
 
-export interface Settings extends Algorithms {
-  intervalMs: number
+/** The injected faults. Each datagram is delayed by `delayMs`, plus a random part of `jitterMs`. */
+export interface Network {
   delayMs: number
+  jitterMs: number
   lossPercent: number
 }
 
+export interface Settings extends Algorithms, Network {
+  intervalMs: number
+  /** Anti-entropy leaves younger writes to gossip. */
+  settleMs: number
+}
+
+/** Whether writes travel in gossip rounds. */
+export const hasRounds = ({ mode }: Settings): boolean => mode !== 'tree'
+
 export const RANGES = {
   fanout: [1, 16],
+  hotRounds: [0, 32],
+  settleMs: [1_000, 60_000],
   threshold: [1, 16],
   heartbeatMs: [100, 5_000],
   intervalMs: [50, 5_000],
   delayMs: [0, 1_000],
+  jitterMs: [0, 1_000],
   lossPercent: [0, 90],
 } as const
 
@@ -45,6 +62,8 @@ export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Part
   defaults: {
     mode: 'tree',
     fanout: 3,
+    flush: false,
+    hotRounds: 0,
     model: 'normal',
     threshold: 8,
     heartbeatMs: 2_000,
@@ -53,6 +72,8 @@ export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Part
   textbook: {
     mode: 'push-pull',
     fanout: 3,
+    flush: false,
+    hotRounds: 0,
     model: 'exponential',
     threshold: 8,
     heartbeatMs: 250,
@@ -63,7 +84,18 @@ export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Part
   },
 }
 
-export type Panel = 'gossip' | 'detection' | 'partition' | 'traffic'
+/** The model of the papers: one call in each round, and neither anti-entropy nor a cold rumor cuts it short. */
+const PURE_ROUNDS = { fanout: 1, flush: false, hotRounds: 7, intervalMs: 400, delayMs: 20, settleMs: 20_000 }
+
+/** The gossip styles that the page offers for comparison. */
+export const STYLES: Readonly<Record<'relay tree' | 'push' | 'pull' | 'push-pull', Partial<Settings>>> = {
+  'relay tree': { mode: 'tree', fanout: 3, hotRounds: 0, delayMs: 250, settleMs: 3_000 },
+  push: { ...PURE_ROUNDS, mode: 'push' },
+  pull: { ...PURE_ROUNDS, mode: 'pull-only' },
+  'push-pull': { ...PURE_ROUNDS, mode: 'push-pull' },
+}
+
+export type Panel = 'gossip' | 'detection' | 'partition' | 'merkle' | 'traffic'
 
 export type MemberAction = 'select' | 'silence' | 'resume' | 'kill' | 'leave' | 'restart'
 
@@ -90,27 +122,120 @@ export interface MemberView {
   liveness: Liveness | null
   /** Whether its replica has the latest write. */
   hasWrite: boolean
-  /** How long that write took to reach it. Null if it has not, or if the member started later. */
-  arrivalMs: number | null
 }
 
 /** Two members that exchange heartbeats. It is overdue if either has a phi above the threshold for the other. */
 export type Link = [a: string, b: string, isOverdue: boolean]
 
-/** One write or delete, and how it spread. */
+/** How a copy of a write was brought about: by its sender, by its receiver, or by anti-entropy. */
+export const WAYS = ['pushed', 'pulled', 'repaired'] as const
+export type Way = (typeof WAYS)[number]
+
+/** What a packet does. A copy is `redundant` if its receiver already had the write. */
+export type Role = Way | 'redundant' | 'summary' | 'request' | 'poll' | 'ack' | 'compare'
+
+export const isWay = (role: Role): role is Way => (WAYS as readonly Role[]).includes(role)
+
+/** A real packet in a recording. Times count from the start of the recording. */
+export interface Flight {
+  from: string
+  to: string
+  role: Role
+  sentMs: number
+  /** When it arrived, or would have arrived. */
+  dueMs: number
+  bytes: number
+  isLost: boolean
+}
+
+/** How a member got a write. */
+export interface Receipt {
+  member: string
+  /** The sender of its first copy. This and `way` are null for the writer, or if the tap missed the copy. */
+  from: string | null
+  way: Way | null
+  atMs: number
+  /** When the member stopped gossiping the write: `atMs` if it never did, and null while it still does. */
+  coldMs: number | null
+}
+
+/** The recording of one write or delete. */
 export interface Spread {
+  id: number
   key: string
   /** Null for a delete. */
   value: string | null
   writer: string
-  mode: Mode
-  delayMs: number
+  settings: Settings
   /** The members that were running at the time. */
   members: number
-  /** When each member received it, in ascending order. The first is the writer's 0. */
+  /** In order of time. The first is the writer's. */
+  receipts: Receipt[]
+  /** The packets that carry, name or acknowledge the write, and the polls and comparisons that look for it. */
+  flights: Flight[]
+  /** The packets that did not fit in `flights`. They still count in `bytes` and `copies`. */
+  omitted: number
+  bytes: number
+  /** The packets that carry the write in full. */
+  copies: number
+  /** The time up to which the recording is complete. */
+  recordedMs: number
+  /** Whether all members have the write, and gossip about it has stopped. */
+  isFinished: boolean
+}
+
+/** The latest undisturbed writes in one mode. */
+export interface ModeResult {
+  settings: Settings
+  members: number
+  /** How long each write took to reach all members. The other fields describe the last of them. */
+  durationsMs: number[]
   arrivalsMs: number[]
-  /** `unknown` if another write or a fault mixed its traffic in. */
-  cost: { bytes: number; copies: number; repeats: number } | 'measuring' | 'unknown'
+  bytes: number
+  copies: number
+}
+
+/** The children of a node in the Merkle tree. */
+export const FANOUT = 16
+
+/** A Merkle node that a session has compared. A `step` is the number of a packet in the session, from 1. */
+export interface TreeNode {
+  /** 0 for the root. */
+  level: number
+  index: number
+  step: number
+  /** The digest that each member sent for it. The other member compares it with its own, which it keeps. */
+  requester?: string
+  responder?: string
+  /** Absent until a packet has revealed the result. */
+  verdict?: { differs: boolean; step: number }
+}
+
+/** A packet of an anti-entropy session, with the sums of what its messages contain. */
+export interface WalkPacket extends Pick<Flight, 'from' | 'to' | 'bytes' | 'isLost'> {
+  /** The kinds of its messages, as in `metrics().messagesSent`. */
+  kinds: string[]
+  digests: number
+  differing: number
+  /** Null unless it has a list, which can be empty. */
+  listed: number | null
+  offered: number
+  requested: number
+  records: number
+}
+
+/** The recording of one anti-entropy session. */
+export interface Walk {
+  id: number
+  requester: string
+  responder: string
+  packets: WalkPacket[]
+  /** The packets that did not fit in `packets`. They still count in the other fields. */
+  omitted: number
+  nodes: TreeNode[]
+  /** Each key that was sent, with the deepest compared node above it, and the member that got its newer version. */
+  keys: { key: string; level: number; index: number; to: string; step: number }[]
+  bytes: number
 }
 
 /** A change of one member: what the user did, a peer's first sight of a failure, or a recovery in all views. */
@@ -127,6 +252,20 @@ export interface Detection {
   marks: Mark[]
   /** How many peers have each status for it. */
   views: Record<Liveness, number>
+}
+
+/** How one peer's phi for a silenced member rose. */
+export interface Rise {
+  member: string
+  jitterMs: number
+  points: [sinceHeartbeatMs: number, phi: number][]
+}
+
+export interface Heartbeats {
+  /** When a peer received a heartbeat of the member, and how long after the previous one. */
+  intervals: [at: number, intervalMs: number][]
+  /** The latest rises, of any member. */
+  rises: Rise[]
 }
 
 /** One side of a partition, or the whole cluster, as one of its members sees it. */
@@ -153,7 +292,7 @@ export interface Repair {
   /** Distinct keys that have changed on any member since. */
   keysMoved: number
   keys: number
-  /** Anti-entropy messages of all members. */
+  /** The anti-entropy packets of all members. */
   repairBytes: number
   /** Everything that the members sent meanwhile. */
   allBytes: number
@@ -188,13 +327,22 @@ export interface View {
   stories: {
     all: StoryInfo[]
     /** `step` is null once the story has finished. A change of `cue` asks the page to open `panel`. */
-    current: { id: string; step: string | null; panel: Panel; cue: number } | null
+    current: { id: string; step: string | null; panel: Panel; cue: number; isSlow: boolean } | null
   }
   settings: { values: Settings; options: object }
-  cluster: { members: MemberView[]; links: Link[]; selected: string; isSplit: boolean; isRestarting: boolean }
-  gossip: { latest: Spread | null; byMode: Spread[] }
-  detection: Detection
+  cluster: {
+    members: MemberView[]
+    links: Link[]
+    selected: string
+    isSplit: boolean
+    isRestarting: boolean
+    /** The packets that the members' taps had no room for. */
+    packetsMissed: number
+  }
+  gossip: { latest: Spread | null; byMode: ModeResult[] }
+  detection: Detection & Heartbeats
   partition: { isSplit: boolean; sides: Side[]; keys: KeyRow[]; repair: Repair | null }
+  walk: Walk | null
   traffic: Traffic
   log: LogLine[]
 }

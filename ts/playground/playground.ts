@@ -1,18 +1,21 @@
 import { isDeepStrictEqual } from 'node:util'
 import { HearsayError, messageOf } from '../common/errors.js'
 import { clearInterval, performance, setInterval, sleep } from '../common/timers.js'
+import { ModeComparison } from './comparison.js'
 import { Experiment } from './experiment.js'
 import { rejection } from './fleet.js'
-import { type Action, MODES, type Mode, type Settings, type Spread, type View } from './model.js'
+import type { Action, Settings, View } from './model.js'
 import { INITIAL_SETTINGS, optionsOf } from './settings.js'
 import { type Director, STORIES } from './stories.js'
 
 /** How often the members are sampled. */
 export const SAMPLE_INTERVAL_MS = 200
+/** How often their taps are drained, and how often jitter changes their delays. */
+const LISTEN_INTERVAL_MS = 50
 /** Maximum actions that wait for earlier ones. Further actions are rejected. */
 const QUEUED_ACTIONS_MAX = 16
 /** A restart waits at most this long for the gossip of its joins to stop. */
-const SETTLE_MAX_MS = 6_000
+const SETTLE_MAX_MS = 10_000
 const STORY_DELAY_MS = 100
 /** A story fails if one of its steps takes this long. */
 const STEP_TIMEOUT_MS = 120_000
@@ -21,9 +24,8 @@ const STEP_TIMEOUT_MS = 120_000
 export class Playground {
   #experiment: Experiment
   readonly #initialCount: number
-  /** The latest undisturbed write in each mode. It outlives restarts, so that modes can be compared. */
-  readonly #byMode: Map<Mode, Spread>
-  readonly #timer: NodeJS.Timeout
+  readonly #comparison: ModeComparison
+  readonly #timers: NodeJS.Timeout[]
   #selected = 'm1'
   #isRestarting = false
   #isClosed = false
@@ -33,16 +35,20 @@ export class Playground {
   #storyController: AbortController | undefined
   #cues = 0
 
-  private constructor(experiment: Experiment, byMode: Map<Mode, Spread>) {
+  private constructor(experiment: Experiment, comparison: ModeComparison) {
     this.#experiment = experiment
     this.#initialCount = experiment.fleet.nodes.length
-    this.#byMode = byMode
-    this.#timer = setInterval(() => this.#experiment.sample(), SAMPLE_INTERVAL_MS)
+    this.#comparison = comparison
+    this.#timers = [
+      setInterval(() => this.#experiment.sample(), SAMPLE_INTERVAL_MS),
+      setInterval(() => this.#experiment.listen(), LISTEN_INTERVAL_MS),
+      setInterval(() => this.#experiment.fleet.varyDelays(), LISTEN_INTERVAL_MS),
+    ]
   }
 
   static async start(members: number): Promise<Playground> {
-    const byMode = new Map<Mode, Spread>()
-    return new Playground(await Experiment.start(members, INITIAL_SETTINGS, byMode), byMode)
+    const comparison = new ModeComparison()
+    return new Playground(await Experiment.start(members, INITIAL_SETTINGS, comparison), comparison)
   }
 
   get experiment(): Experiment {
@@ -50,20 +56,24 @@ export class Playground {
   }
 
   get view(): View {
-    const { fleet, settings, members, spread, detection, replicas, meter, log } = this.#experiment
+    const { fleet, settings, members, log } = this.#experiment
+    const { spread, detection, heartbeats, replicas, walks, meter, wiretap } = this.#experiment
+    const ofSelected = detection.view(this.#selected)
     return {
       stories: { all: STORIES.map(({ id, title, text }) => ({ id, title, text })), current: this.#story },
       settings: { values: settings, options: optionsOf(settings) },
-      gossip: { latest: spread?.view ?? null, byMode: MODES.flatMap((mode) => this.#byMode.get(mode) ?? []) },
+      gossip: { latest: spread?.view ?? null, byMode: this.#comparison.view },
       cluster: {
         members,
         links: detection.links,
         selected: this.#selected,
         isSplit: fleet.isSplit,
         isRestarting: this.#isRestarting,
+        packetsMissed: wiretap.missed,
       },
-      detection: detection.view(this.#selected),
+      detection: { ...ofSelected, ...heartbeats.view(this.#selected, ofSelected.phi[0]?.[0] ?? 0) },
       partition: replicas.view(fleet),
+      walk: walks.view,
       traffic: meter.view,
       log,
     }
@@ -84,7 +94,7 @@ export class Playground {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#stopStory()
-    clearInterval(this.#timer)
+    for (const timer of this.#timers) clearInterval(timer)
     await this.#queue
     await this.#experiment.fleet.stop()
   }
@@ -100,6 +110,7 @@ export class Playground {
 
   async #perform(action: Action): Promise<void> {
     const experiment = this.#experiment
+    experiment.listen()
     switch (action.type) {
       case 'select':
         this.#selected = experiment.fleet.node(action.member).name
@@ -116,7 +127,7 @@ export class Playground {
       case 'story':
         return this.#play(action.id)
       case 'reset':
-        this.#byMode.clear()
+        this.#comparison.clear()
         return await this.#restart(this.#initialCount, INITIAL_SETTINGS)
       case 'configure': {
         const settings = { ...experiment.settings, ...action.settings }
@@ -134,10 +145,10 @@ export class Playground {
     const old = this.#experiment
     this.#isRestarting = true
     try {
-      this.#experiment = await Experiment.start(members, settings, this.#byMode)
+      this.#experiment = await Experiment.start(members, settings, this.#comparison)
       this.#selected = 'm1'
       await old.fleet.stop()
-      // The cost of a write can be measured only in an idle cluster.
+      // A write would otherwise share its datagrams with the gossip about the joins.
       const deadline = performance.now() + SETTLE_MAX_MS
       while (
         this.#experiment.meter.idleMs < 2 * settings.delayMs + SAMPLE_INTERVAL_MS &&
@@ -161,7 +172,13 @@ export class Playground {
     this.#stopStory()
     this.#storyController = new AbortController()
     const { signal } = this.#storyController
-    const current: View['stories']['current'] = { id, step: '', panel: story.panel, cue: ++this.#cues }
+    const current: View['stories']['current'] = {
+      id,
+      step: '',
+      panel: story.panel,
+      cue: ++this.#cues,
+      isSlow: story.isSlow ?? true,
+    }
     this.#story = current
     const step = (task: () => Promise<void>): Promise<void> =>
       this.#enqueue(async () => {
@@ -180,6 +197,7 @@ export class Playground {
           if (performance.now() > deadline) throw new Error(`a step took over ${STEP_TIMEOUT_MS / 1_000} s`)
           await sleep(SAMPLE_INTERVAL_MS, { signal })
         } while (!condition(this.#experiment))
+        return this.#experiment
       },
     }
     story.play(director).then(

@@ -2,8 +2,8 @@ import type { Cluster } from '../cluster.js'
 import { getOrMake } from '../common/maps.js'
 import type { ClusterRing } from '../coordination/ring.js'
 import type { Fleet, Node } from './fleet.js'
-import type { Totals } from './meter.js'
 import { type KeyRow, type Repair, SAMPLE, type Side, type View } from './model.js'
+import type { PacketEvent } from './wiretap.js'
 
 /** The latest write or delete of each key that the user has written. */
 export type Writes = ReadonlyMap<string, { writer: string; value: string | null }>
@@ -22,7 +22,7 @@ export class ReplicaTracker {
   readonly #rings = new WeakMap<Cluster, ClusterRing>()
   /** The version of each of the user's keys on each member, unless it came with the member's initial state. */
   readonly #versions = new WeakMap<Cluster, Map<string, string>>()
-  #repair: { view: Repair; before: Totals; moved: Set<string> } | undefined
+  #repair: { view: Repair; startedAt: number; moved: Set<string> } | undefined
 
   constructor(writes: Writes) {
     this.#writes = writes
@@ -47,10 +47,10 @@ export class ReplicaTracker {
   }
 
   /** Notes which keys differ. Call it just before the partition heals. */
-  beginRepair(fleet: Fleet, before: Totals): void {
+  beginRepair(fleet: Fleet, startedAt: number): void {
     const differences = this.#rows(sidesOf(fleet)).filter(({ differs }) => differs)
     const figures = { keysMoved: 0, keys: 0, repairBytes: 0, allBytes: 0, stateBytes: 0, durationMs: null }
-    this.#repair = { view: { differences, ...figures }, before, moved: new Set() }
+    this.#repair = { view: { differences, ...figures }, startedAt, moved: new Set() }
   }
 
   /** Takes a change of a member's replica. */
@@ -64,17 +64,22 @@ export class ReplicaTracker {
       view.keysMoved = moved.add(key).size
   }
 
-  sample(fleet: Fleet, totals: Totals): void {
+  countPacket({ type, packet }: PacketEvent): void {
+    if (type !== 'sent' || this.#repair === undefined || !this.isRepairing) return
+    const { view } = this.#repair
+    view.allBytes += packet.bytes
+    if (packet.isRepair) view.repairBytes += packet.bytes
+  }
+
+  sample(fleet: Fleet, at: number): void {
     const [first, ...others] = fleet.connected.map(({ cluster }) => cluster)
     if (this.#repair === undefined || !this.isRepairing || first === undefined) return
-    const { view, before } = this.#repair
+    const { view, startedAt } = this.#repair
     view.keys = first.state.size
     view.stateBytes = first.metrics().namespaces['']?.bytes ?? 0
-    view.repairBytes = totals.repairBytes - before.repairBytes
-    view.allBytes = totals.bytes - before.bytes
     const root = first.root()
     if (others.some((other) => other.root() !== root)) return
-    view.durationMs = totals.at - before.at
+    view.durationMs = at - startedAt
     for (const row of view.differences) {
       const write = this.#writes.get(row.key)
       row.outcome = read(first, row.key)

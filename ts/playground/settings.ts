@@ -1,26 +1,34 @@
 import type { ClusterOptions } from '../options/options.js'
 import { PRESETS, type Settings } from './model.js'
 
+const DEFAULT_SETTLE_MS = 3_000
+
 /** hearsay's algorithms, with rounds and a network that are slow enough to watch. */
 export const INITIAL_SETTINGS: Settings = {
   ...PRESETS.defaults,
   intervalMs: 400,
+  settleMs: DEFAULT_SETTLE_MS,
   delayMs: 250,
+  jitterMs: 0,
   lossPercent: 0,
 }
 
-/** Returns the options of `Cluster.start` for these settings. Delay and loss are injected faults instead. */
-export function optionsOf(settings: Settings): Pick<ClusterOptions, 'gossip' | 'failureDetector'> {
-  const { mode, fanout, intervalMs, model, threshold, heartbeatMs, verdict } = settings
+/** The options that decide when a member gossips a write to random peers, and when it stops. */
+function rumorOptionsOf({ mode, flush, hotRounds }: Settings): ClusterOptions['gossip'] {
+  if (mode === 'tree') return {}
+  if (hotRounds > 0) return { flush, rumor: { feedback: false, loss: 'counter', k: hotRounds } }
+  // With the flush, only a stopping rule turns off the relay tree.
+  return mode === 'push-pull' ? { flush, rumor: { feedback: true, loss: 'counter', k: 2 } } : { flush }
+}
+
+/** Returns the options of `Cluster.start` for these settings. Those of the network are injected faults instead. */
+export function optionsOf(
+  settings: Settings,
+): Pick<ClusterOptions, 'gossip' | 'antiEntropy' | 'failureDetector'> {
+  const { mode, fanout, intervalMs, settleMs, model, threshold, heartbeatMs, verdict } = settings
   return {
-    gossip: {
-      mode: mode === 'tree' ? 'push-pull' : mode,
-      fanout,
-      intervalMs,
-      // Pure rounds turn off the relay tree, and make the other modes comparable with the literature.
-      ...(mode === 'tree' ? {} : { flush: false }),
-      ...(mode === 'push-pull' ? { rumor: { feedback: true, loss: 'counter', k: 2 } } : {}),
-    },
+    gossip: { mode: mode === 'tree' ? 'push-pull' : mode, fanout, intervalMs, ...rumorOptionsOf(settings) },
+    ...(settleMs === DEFAULT_SETTLE_MS ? {} : { antiEntropy: { settleMs } }),
     failureDetector: {
       model,
       threshold,

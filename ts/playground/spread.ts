@@ -1,69 +1,152 @@
+import { nativeOf } from '../addon/natives.js'
 import type { Cluster } from '../cluster.js'
-import type { Meter, Totals } from './meter.js'
-import type { Spread } from './model.js'
+import { attempt } from '../common/errors.js'
+import type { TapRumor } from '../native.js'
+import type { Node } from './fleet.js'
+import { type Flight, hasRounds, isWay, type Receipt, type Settings, type Spread, type Way } from './model.js'
+import { spreadSteps } from './playback.js'
+import { RoleClassifier } from './roles.js'
+import type { Packet, PacketEvent } from './wiretap.js'
 
-/** A write has stopped spreading after this much silence, plus one round trip. */
-const SILENCE_MS = 1_200
+/** Maximum packets in the recording of one write. Further ones are only counted. */
+const FLIGHTS_MAX = 2_000
+/**
+ * A spread has finished if nothing was sent for this long, plus one round trip. The relay tree announces a write
+ * about a second after it has delivered it.
+ */
+const QUIET_MS = { rounds: 300, tree: 1_500 }
 
-/** A write, or a delete, which has no `version`. */
-type Write = Omit<Spread, 'members' | 'arrivalsMs' | 'cost'> & { version: string | undefined }
+/** A write, or a delete if `value` is null. */
+export interface Write {
+  key: string
+  value: string | null
+  writer: Node
+  at: number
+}
 
-/** Follows one write or delete: when it reaches each member, and what it costs. */
+/** A member that was running at the time of the write. */
+interface Replica {
+  name: string
+  /** The first copy that it received. */
+  source?: { from: string; way: Way; atMs: number }
+  /** When its replica was first seen to have the write. */
+  seenMs?: number
+  /** When the rumor was first seen to be cold, after it had been hot. */
+  coldMs?: number
+  wasHot: boolean
+}
+
+const rumorOf = (member: Cluster, key: string): TapRumor | undefined =>
+  attempt(() => nativeOf(member).rumorOf(key)) ?? undefined
+
+let lastId = 0
+
+/** Records one write or delete: its packets, when it reaches each member, and how long it is hot there. */
 export class SpreadTracker {
   readonly view: Spread
-  /** How long it took to reach each member that was running at the time. Null until it has. */
-  readonly #arrivals: Map<Cluster, number | null>
-  readonly #version: string | undefined
-  readonly #before: Totals
-  #after: Totals | undefined
+  readonly #startedAt: number
+  readonly #rumorId: number
+  readonly #writer: Cluster
+  readonly #replicas: Map<Cluster, Replica>
+  readonly #roles: RoleClassifier
+  readonly #inFlight = new Map<Packet, Flight>()
+  #lastPacketMs = 0
 
-  /** `before` has the meter's totals at the time of the write. */
-  constructor({ version, ...write }: Write, writer: Cluster, members: readonly Cluster[], before: Totals) {
-    this.view = { ...write, members: members.length, arrivalsMs: [0], cost: 'measuring' }
-    this.#arrivals = new Map(members.map((member) => [member, member === writer ? 0 : null]))
-    this.#version = version
-    this.#before = before
+  /** Call this directly after the write. */
+  constructor({ key, value, writer, at }: Write, members: readonly Node[], settings: Settings) {
+    const totals = { bytes: 0, copies: 0, omitted: 0, recordedMs: 0, isFinished: false }
+    const write = { id: ++lastId, key, value, writer: writer.name, settings, members: members.length }
+    this.view = { ...write, receipts: [], flights: [], ...totals }
+    this.#startedAt = at
+    this.#rumorId = rumorOf(writer.cluster, key)?.id ?? Number.NaN
+    this.#writer = writer.cluster
+    this.#replicas = new Map(members.map(({ name, cluster }) => [cluster, { name, wasHot: false }]))
+    this.#roles = new RoleClassifier(this.#rumorId)
+    this.sample(at)
   }
 
   get hasReachedAll(): boolean {
-    return this.view.arrivalsMs.length === this.view.members
+    return this.view.receipts.length === this.view.members
   }
 
-  arrivalMs(member: Cluster): number | null {
-    return this.#arrivals.get(member) ?? null
+  /** Whether any member still gossips the write. */
+  get isHot(): boolean {
+    return this.view.receipts.some(({ coldMs }) => coldMs === null)
   }
 
-  /** Whether a running member has the write. One that started later may have it from its initial state. */
+  /** Whether a running member has the write. */
   isOn(member: Cluster): boolean {
-    if (this.#arrivals.has(member)) return this.arrivalMs(member) !== null
-    return (member.state.get(this.view.key) ?? null) === this.view.value
+    return rumorOf(member, this.view.key)?.id === this.#rumorId
   }
 
-  /** Takes a change of a member's replica, if it is this write. */
-  observe(member: Cluster, change: { type: string; key: string; version: string }, at: number): void {
-    const matches = this.#version === undefined ? change.type === 'delete' : change.version === this.#version
-    if (!matches || change.key !== this.view.key || this.#arrivals.get(member) !== null) return
-    this.#arrivals.set(member, at - this.#before.at)
-    this.view.arrivalsMs.push(at - this.#before.at)
+  observe({ type, packet }: PacketEvent): void {
+    if (packet.sentAt < this.#startedAt) return
+    if (type === 'sent') this.#addFlight(packet)
+    else this.#land(packet)
   }
 
-  /** Gives up on the cost, because other traffic would be counted in it. */
-  disturb(): void {
-    if (this.view.cost === 'measuring') this.view.cost = 'unknown'
+  /** Reads which members have the write, and whether they still gossip it. */
+  sample(at: number): void {
+    const { view } = this
+    const elapsedMs = this.#since(at)
+    for (const [member, replica] of this.#replicas) {
+      const isSettled = replica.coldMs !== undefined || (replica.seenMs !== undefined && !replica.wasHot)
+      if (isSettled) continue
+      const rumor = rumorOf(member, view.key)
+      const hasWrite = rumor?.id === this.#rumorId
+      if (hasWrite) replica.seenMs ??= elapsedMs
+      if (hasWrite && rumor.isHot) replica.wasHot = true
+      else if (replica.wasHot) replica.coldMs = elapsedMs
+    }
+    view.receipts = [...this.#replicas.values()].flatMap(receiptOf).sort((a, b) => a.atMs - b.atMs)
+    const { settings } = view
+    const quietMs =
+      QUIET_MS[hasRounds(settings) ? 'rounds' : 'tree'] + 2 * (settings.delayMs + settings.jitterMs)
+    view.isFinished = this.hasReachedAll && !this.isHot && elapsedMs - this.#lastPacketMs > quietMs
+    // The view stays the same while nothing happens, so that it is not sent again.
+    view.recordedMs = Math.min(elapsedMs, spreadSteps(view).at(-1)?.toMs ?? 0)
   }
 
-  /** Computes the cost once gossip has stopped: all bytes since the write, less the background messages. */
-  sample(meter: Meter): void {
-    if (this.view.cost !== 'measuring' || !this.hasReachedAll) return
-    const silenceMs = Math.min(meter.idleMs, meter.totals.at - this.#before.at)
-    if (silenceMs >= SILENCE_MS + 2 * this.view.delayMs) this.#after ??= meter.totals
-    const [before, after, { backgroundSize }] = [this.#before, this.#after, meter]
-    if (after === undefined || backgroundSize === undefined) return
-    const backgroundBytes = backgroundSize * (after.background - before.background)
-    this.view.cost = {
-      bytes: Math.max(0, Math.round(after.bytes - before.bytes - backgroundBytes)),
-      copies: after.copies - before.copies,
-      repeats: after.repeats - before.repeats,
+  #addFlight(packet: Packet): void {
+    const { view } = this
+    const role = this.#roles.classify(packet)
+    // Polls and comparisons name no write, so they count only while they can find this one.
+    if (role === undefined || (role === 'poll' && !this.isHot)) return
+    if (role === 'compare' && this.hasReachedAll) return
+    const { from, to, bytes, isLost } = packet
+    const [sentMs, dueMs] = [this.#since(packet.sentAt), this.#since(packet.dueAt)]
+    const flight: Flight = { from, to, role, sentMs, dueMs, bytes, isLost }
+    view.bytes += bytes
+    if (isWay(role)) view.copies++
+    if (view.flights.length < FLIGHTS_MAX) view.flights.push(flight)
+    else view.omitted++
+    this.#inFlight.set(packet, flight)
+    this.#lastPacketMs = sentMs
+  }
+
+  #land(packet: Packet): void {
+    const flight = this.#inFlight.get(packet)
+    this.#inFlight.delete(packet)
+    if (flight === undefined) return
+    flight.isLost = packet.isLost
+    const replica = this.#replicas.get(packet.receiver)
+    if (packet.isLost || replica === undefined) return
+    if (packet.receiver === this.#writer || replica.source !== undefined) {
+      this.#roles.noteArrival(packet)
+      if (isWay(flight.role)) flight.role = 'redundant'
+    } else if (isWay(flight.role)) {
+      replica.source = { from: flight.from, way: flight.role, atMs: flight.dueMs }
     }
   }
+
+  /** The time since the write, to a tenth of a millisecond. */
+  #since(at: number): number {
+    return Math.round(10 * (at - this.#startedAt)) / 10
+  }
+}
+
+function receiptOf({ name, source, seenMs, coldMs, wasHot }: Replica): Receipt[] {
+  if (seenMs === undefined) return []
+  const { from = null, way = null, atMs = seenMs } = source ?? {}
+  return [{ member: name, from, way, atMs, coldMs: wasHot ? (coldMs ?? null) : atMs }]
 }

@@ -1,5 +1,7 @@
+import { performance } from '../common/timers.js'
 import type { Experiment } from './experiment.js'
-import { type Action, MODES, type Panel, PRESETS, type Settings, type StoryInfo } from './model.js'
+import { type Action, type Panel, PRESETS, type Settings, STYLES, type StoryInfo } from './model.js'
+import { playMsOf, spreadSteps, walkSteps } from './playback.js'
 
 /** How a story controls the playground. Each promise rejects once the user has taken over. */
 export interface Director {
@@ -8,23 +10,36 @@ export interface Director {
   /** Replaces the cluster. Settings that are not given get their initial values, with a shorter delay. */
   start(members: number, settings?: Partial<Settings>): Promise<void>
   act(action: Action): Promise<void>
-  until(condition: (experiment: Experiment) => boolean): Promise<void>
+  until(condition: (experiment: Experiment) => boolean): Promise<Experiment>
   /** Gives the viewer time to look. */
   pause(ms: number): Promise<void>
 }
 
 export interface Story extends StoryInfo {
   panel: Panel
+  /** Whether the page plays its recordings in slow motion. Default true. */
+  isSlow?: boolean
   play(director: Director): Promise<void>
 }
 
-const isIdle = ({ meter }: Experiment): boolean => meter.idleMs >= 1_000
+/** The writes whose rounds are averaged for each mode. */
+const COMPARED_WRITES = 3
+/** A rumor that grows cold early can still be lucky, and reach everyone. The story then writes again. */
+const COLD_WRITES_MAX = 5
 
-/** Writes a key in an idle cluster, and waits until its cost is known. */
-async function measureWrite({ act, until }: Director): Promise<void> {
-  await until(isIdle)
+const isIdle = ({ meter }: Experiment): boolean => meter.idleMs >= 1_000
+const isFinished = ({ spread }: Experiment): boolean => spread?.view.isFinished === true
+const hasEqualRoots = ({ fleet }: Experiment): boolean =>
+  new Set(fleet.running.map(({ cluster }) => cluster.root())).size === 1
+
+/** Writes a key, and waits until the page has played its whole spread in slow motion. */
+async function showWrite({ act, until, pause }: Director): Promise<Experiment> {
   await act({ type: 'write', member: 'm1', key: 'greeting', value: 'hello' })
-  await until(({ spread }) => spread?.hasReachedAll === true && spread.view.cost !== 'measuring')
+  const writtenAt = performance.now()
+  const experiment = await until(isFinished)
+  const playMs = experiment.spread === undefined ? 0 : playMsOf(spreadSteps(experiment.spread.view))
+  await pause(Math.max(0, writtenAt + playMs - performance.now()))
+  return experiment
 }
 
 async function silenceUntilDead({ say, act, until, pause }: Director): Promise<void> {
@@ -36,55 +51,91 @@ async function silenceUntilDead({ say, act, until, pause }: Director): Promise<v
   await until(({ detection, fleet }) => detection.view('m3').views.dead === fleet.connected.length)
 }
 
+/** Silences m3 until a peer's phi for it has passed the threshold. */
+async function silenceBriefly({ act, until }: Director): Promise<void> {
+  await act({ type: 'silence', member: 'm3' })
+  await until(({ heartbeats }) => !heartbeats.isRising)
+  await act({ type: 'resume', member: 'm3' })
+}
+
 export const STORIES: readonly Story[] = [
   {
     id: 'write',
     title: 'Spread a write',
-    text: 'One of 24 members writes a key, and each member turns blue when its own replica has it. The writer reaches only a few members itself, so the write arrives in waves, one for each hop.',
+    text: "One of 24 members writes a key, and every moving dot is a real datagram. In hearsay's default mode, each member forwards the write to a few others, so it arrives in waves, with one copy for each member.",
     panel: 'gossip',
     async play(director) {
       director.say('Starting 24 members on a slow network')
-      await director.start(24, { delayMs: 400 })
-      await director.until(isIdle)
+      await director.start(24, { delayMs: 300 })
       director.say('m1 writes greeting = hello')
-      await measureWrite(director)
+      await showWrite(director)
     },
   },
   {
-    id: 'modes',
-    title: 'Compare gossip modes',
-    text: 'The same write spreads through 16 members, once in each gossip mode. Push is fast but sends many copies, pull is frugal but slow, and the default relay tree is fast with about one copy per member.',
+    id: 'styles',
+    title: 'Push and pull',
+    text: 'In each round, every member may call one random peer. Members turn blue if the write was pushed to them, and purple if they pulled it. Watch who starts each exchange, and how many copies are wasted.',
     panel: 'gossip',
     async play(director) {
-      for (const [at, mode] of MODES.entries()) {
-        director.say(`Measuring mode ${at + 1} of ${MODES.length}`)
-        await director.start(16, { mode })
-        await measureWrite(director)
+      for (const [settings, text] of [
+        [STYLES.push, 'Push: members that have the write send it. Late copies are mostly redundant'],
+        [STYLES.pull, 'Pull: all members poll. It starts slowly, and finishes quickly'],
+        [STYLES['push-pull'], 'Push-pull: one call works in both directions, so it needs the fewest rounds'],
+      ] as const) {
+        director.say('Starting 16 members')
+        await director.start(16, settings)
+        director.say(text)
+        await showWrite(director)
+        await director.pause(1_500)
       }
     },
   },
   {
-    id: 'failure',
-    title: 'Detect a failure',
-    text: 'm3 goes silent, and phi rises as its next heartbeat becomes overdue. Past the threshold its peers probe it, mark it as suspect, and declare it dead when it does not refute that.',
-    panel: 'detection',
+    id: 'modes',
+    title: 'Compare modes',
+    text: 'Three writes spread through 24 members in each mode, in real time. The table has their rounds beside the published formulas, and the bytes and copies that were sent.',
+    panel: 'gossip',
+    isSlow: false,
+    async play({ say, start, act, until }) {
+      for (const [name, settings] of Object.entries(STYLES)) {
+        say(`Starting 24 members for ${name}`)
+        await start(24, { ...settings, intervalMs: 200, delayMs: 10 })
+        for (let write = 1; write <= COMPARED_WRITES; write++) {
+          say(`Measuring ${name}: write ${write} of ${COMPARED_WRITES}`)
+          await act({ type: 'write', member: 'm1', key: 'greeting', value: 'hello' })
+          await until(isFinished)
+        }
+      }
+    },
+  },
+  {
+    id: 'cold',
+    title: 'Cold rumor',
+    text: 'Each member pushes the rumor only twice, so it grows cold before it has reached everyone. Anti-entropy is the safety net: heartbeats reveal different Merkle roots, and a repair delivers the key.',
+    panel: 'gossip',
     async play(director) {
-      director.say('Starting 5 members')
-      await director.start(5)
-      await silenceUntilDead(director)
+      director.say('Starting 16 members')
+      await director.start(16, { ...STYLES.push, hotRounds: 2, settleMs: 5_000 })
+      for (let write = 0; write < COLD_WRITES_MAX; write++) {
+        director.say(
+          write === 0 ? 'm1 writes a key' : 'That rumor was lucky, and missed no member. m1 writes again',
+        )
+        const { spread } = await showWrite(director)
+        if (spread?.view.receipts.some(({ way }) => way === 'repaired')) return
+      }
     },
   },
   {
     id: 'partition',
     title: 'Split and heal',
-    text: 'The network splits, both sides accept writes, and their rings and Merkle roots drift apart. After the heal, anti-entropy moves only the keys that differ, and the later write wins.',
+    text: 'The network splits, and both sides accept writes. After the heal, two members descend their Merkle trees only where the digests differ, so they find 2 keys among 1,000 with a few datagrams.',
     panel: 'partition',
     async play({ say, start, act, until, pause }) {
       say('Starting 6 members with 1,000 sample keys')
       await start(6)
       await act({ type: 'fill' })
       await act({ type: 'write', member: 'm1', key: 'color', value: 'green' })
-      await until((experiment) => experiment.spread?.hasReachedAll === true && isIdle(experiment))
+      await until((experiment) => hasEqualRoots(experiment) && isIdle(experiment))
       await act({ type: 'split' })
       say('Split. Waiting until each side has declared the other dead')
       await until(({ fleet }) => fleet.connected.every(({ cluster }) => cluster.size === 3))
@@ -100,12 +151,48 @@ export const STORIES: readonly Story[] = [
       await pause(3_000)
       await act({ type: 'heal' })
       say('Healed. Waiting for equal Merkle roots')
-      await until(({ replicas }) => !replicas.isRepairing)
+      const { walks } = await until(({ replicas }) => !replicas.isRepairing)
+      if (walks.view === null) return
+      say('The repair in slow motion, one datagram at a time', 'merkle')
+      await pause(playMsOf(walkSteps(walks.view)))
+    },
+  },
+  {
+    id: 'failure',
+    title: 'Failure',
+    text: 'm3 goes silent, and phi rises as its next heartbeat becomes overdue. Past the threshold its peers probe it, mark it as suspect, and declare it dead when it does not refute that.',
+    panel: 'detection',
+    async play(director) {
+      director.say('Starting 5 members')
+      await director.start(5)
+      await silenceUntilDead(director)
+    },
+  },
+  {
+    id: 'jitter',
+    title: 'Jitter',
+    text: 'm3 goes silent twice: on a steady network, and after its heartbeats have become irregular. The detector has learned the jitter by then, so phi rises more slowly, and it waits longer before it suspects m3.',
+    panel: 'detection',
+    async play(director) {
+      const { say, start, act, pause } = director
+      say('Starting 4 members with frequent heartbeats')
+      await start(4, { heartbeatMs: 500, delayMs: 20 })
+      await act({ type: 'select', member: 'm3' })
+      say('The heartbeats of m3 arrive at steady intervals')
+      await pause(7_000)
+      say('m3 is silent, and phi rises steeply')
+      await silenceBriefly(director)
+      await pause(2_000)
+      say('With jitter, the intervals scatter, and the detector adapts')
+      await act({ type: 'configure', settings: { jitterMs: 600 } })
+      await pause(20_000)
+      say('m3 is silent again, and phi rises more slowly')
+      await silenceBriefly(director)
     },
   },
   {
     id: 'growth',
-    title: 'Grow to 32 members',
+    title: 'Grow',
     text: 'The cluster doubles three times, and each wave of joins causes a burst of traffic. Above 8 members, each exchanges heartbeats with only a few peers, so its idle traffic stops growing.',
     panel: 'traffic',
     async play({ say, start, act, until }) {
@@ -122,15 +209,14 @@ export const STORIES: readonly Story[] = [
   },
   {
     id: 'textbook',
-    title: 'Textbook algorithms',
-    text: "Rumors go to random peers, phi grows linearly with the silence, and death follows soon after the threshold. Compare it with “Detect a failure”, where hearsay's defaults probe and wait first.",
+    title: 'The textbook',
+    text: "Rumors go to random peers, phi grows linearly with the silence, and death follows soon after the threshold. Compare it with “Failure”, where hearsay's defaults probe and wait first.",
     panel: 'gossip',
     async play(director) {
       director.say('Starting 12 members')
       await director.start(12, PRESETS.textbook)
       director.say('m1 gossips a write to random peers')
-      await measureWrite(director)
-      await director.pause(2_000)
+      await showWrite(director)
       await silenceUntilDead(director)
     },
   },

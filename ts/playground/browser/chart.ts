@@ -1,7 +1,8 @@
-import { svg } from './dom.js'
+import { panelWidth, svg } from './dom.js'
 
-const WIDTH = 600
-const MARGIN = { left: 58, right: 20, top: 22, bottom: 22 }
+/** The room that a label of the horizontal axis needs. */
+const TICK_WIDTH = 70
+const MARGIN = { left: 58, right: 20, top: 25, bottom: 22 }
 
 export interface Axis {
   min?: number
@@ -29,25 +30,26 @@ function roundTicks({ min = 0, max }: Axis, countMax: number): number[] {
 
 /** Draws the axes of a chart. `label` describes it for screen readers. */
 export function chart(label: string, height: number, across: Axis, up: Axis): Chart {
+  const width = panelWidth()
   const scale =
     ({ min = 0, max }: Axis, from: number, to: number) =>
     (value: number): number =>
       Math.round(10 * (from + (to - from) * Math.min(1, Math.max(0, (value - min) / (max - min))))) / 10
-  const x = scale(across, MARGIN.left, WIDTH - MARGIN.right)
+  const x = scale(across, MARGIN.left, width - MARGIN.right)
   const y = scale(up, height - MARGIN.bottom, MARGIN.top)
   const root = svg('svg', {
     class: 'chart',
-    viewBox: `0 0 ${WIDTH} ${height}`,
+    viewBox: `0 0 ${width} ${height}`,
     role: 'img',
     'aria-label': label,
   })
   for (const tick of up.ticks ?? roundTicks(up, 4)) {
     root.append(
-      svg('line', { class: 'grid', x1: MARGIN.left, x2: WIDTH - MARGIN.right, y1: y(tick), y2: y(tick) }),
+      svg('line', { class: 'grid', x1: MARGIN.left, x2: width - MARGIN.right, y1: y(tick), y2: y(tick) }),
       svg('text', { x: MARGIN.left - 8, y: y(tick) + 4, 'text-anchor': 'end' }, up.format(tick)),
     )
   }
-  for (const tick of across.ticks ?? roundTicks(across, 7))
+  for (const tick of across.ticks ?? roundTicks(across, Math.floor(width / TICK_WIDTH)))
     root.append(svg('text', { x: x(tick), y: height - 5, 'text-anchor': 'middle' }, across.format(tick)))
   return { root, x, y }
 }

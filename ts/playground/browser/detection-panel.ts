@@ -1,25 +1,34 @@
-import type { Detection, Mark } from '../model.js'
-import { chart } from './chart.js'
+import type { Mark, View } from '../model.js'
+import { type Axis, chart } from './chart.js'
 import { byId, figures, fill, html, note, svg } from './dom.js'
 import { duration } from './format.js'
+import { drawIntervals, drawRises } from './heartbeat-charts.js'
+
+type Detection = View['detection']
 
 const SHORTEST_AXIS_MS = 10_000
 
 const isFault = ({ kind }: Mark): boolean => kind === 'silenced' || kind === 'killed' || kind === 'split'
 
-function drawPhi({ phi, marks, threshold }: Detection, fault: Mark | undefined): SVGElement {
+/** The axis that phi and the heartbeats share. Time counts from the fault, or back from now. */
+function timeAxis(
+  { phi }: Detection,
+  fault: Mark | undefined,
+): Required<Omit<Axis, 'ticks'>> & { origin: number } {
   const [first, last] = [phi[0]?.[0] ?? 0, phi.at(-1)?.[0] ?? 0]
-  // Time counts from the fault, or back from now.
   const origin = fault?.at ?? last
   const min = Math.min(first - origin, fault === undefined ? -SHORTEST_AXIS_MS : 0)
   const max = fault === undefined ? 0 : Math.max(last - origin, min + SHORTEST_AXIS_MS)
-  const top = 2 * threshold
-  const { root, x, y } = chart(
-    'Phi over time',
-    285,
-    { min, max, format: (ms) => (ms === 0 && fault === undefined ? 'now' : `${ms / 1_000} s`) },
-    { max: top, ticks: [0, threshold, top], format: (value) => `phi ${value}` },
-  )
+  return { origin, min, max, format: (ms) => (ms === 0 && fault === undefined ? 'now' : `${ms / 1_000} s`) }
+}
+
+function drawPhi(detection: Detection, fault: Mark | undefined, height: number): SVGElement {
+  const { phi, marks, threshold } = detection
+  const time = timeAxis(detection, fault)
+  const { origin, min, max } = time
+  const [last, top] = [phi.at(-1)?.[0] ?? 0, 2 * threshold]
+  const up = { max: top, ticks: [0, threshold, top], format: (value: number) => `phi ${value}` }
+  const { root, x, y } = chart('Phi over time', height, time, up)
   const statuses = marks.filter((mark) => !isFault(mark))
   for (const [n, { at, kind }] of statuses.entries()) {
     const next = statuses[n + 1]?.at ?? last
@@ -56,7 +65,7 @@ function drawPhi({ phi, marks, threshold }: Detection, fault: Mark | undefined):
 }
 
 export function drawDetection(detection: Detection): void {
-  const { member, phi, marks, views, threshold } = detection
+  const { member, phi, marks, views, threshold, rises } = detection
   const unresolved = marks.slice(marks.findLastIndex(({ kind }) => kind === 'alive') + 1)
   const fault = unresolved.find(isFault)
   const since = (at: number | undefined): string =>
@@ -84,11 +93,13 @@ export function drawDetection(detection: Detection): void {
       ['Suspect after', after('suspect')],
       ['Dead after', after('dead')],
     ),
-    drawPhi(detection, fault),
+    drawPhi(detection, fault, rises.length > 0 ? 140 : 250),
+    drawIntervals(detection, timeAxis(detection, fault), rises.length > 0 ? 115 : 160),
+    rises.length > 0 && drawRises(rises, threshold),
     note(
       fault?.kind === 'killed'
         ? 'A killed member closes its sockets. With the defaults, its peers notice that without waiting for phi.'
-        : `Phi says how overdue a heartbeat is: each step of 1 makes it ten times less likely that a healthy member is this late. The line is the highest phi of the peers that monitor ${member}.`,
+        : `Phi says how overdue a heartbeat is: each step of 1 makes it ten times less likely that a healthy member is this late. The line is the highest phi of the peers that monitor ${member}. To see it adapt, silence a member before and after you add jitter.`,
     ),
   )
 }

@@ -31,6 +31,31 @@ export function setText(element: Element, text: string): void {
   if (element.textContent !== plain(text)) fill(element, text)
 }
 
+/** Enables or disables a button. Unlike the attribute `disabled`, this lets it keep the focus. */
+export function setEnabled(id: string, isEnabled: boolean): void {
+  setAttributes(byId(id), { 'aria-disabled': String(!isEnabled) })
+}
+
+/** Calls `act` when a button is pressed while it is enabled. */
+export function onPress(id: string, act: () => unknown): void {
+  const button = byId(id)
+  button.addEventListener('click', () => {
+    if (button.getAttribute('aria-disabled') !== 'true') act()
+  })
+}
+
+/** How far an arrow key moves within a row or ring of controls. 0 for other keys. */
+export function arrowStep({ key }: KeyboardEvent): number {
+  if (key === 'ArrowRight' || key === 'ArrowDown') return 1
+  return key === 'ArrowLeft' || key === 'ArrowUp' ? -1 : 0
+}
+
+/** The width that the open panel has for its contents. Drawings use it, so that their text keeps its size. */
+export function panelWidth(): number {
+  const panel = document.querySelector('[role=tabpanel]:not([hidden])') as HTMLElement
+  return panel.clientWidth - 2 * Number.parseFloat(getComputedStyle(panel).paddingLeft)
+}
+
 /** A row of large figures, each with its label. */
 export const figures = (...items: [label: string, value: string][]): HTMLElement =>
   html(

@@ -1,15 +1,17 @@
 import type { Mode } from '../model.js'
 
 export const MODE_LABELS: Readonly<Record<Mode, string>> = {
-  tree: 'push-pull, relay tree',
-  'push-pull': 'push-pull, random peers',
+  tree: 'relay tree',
+  'push-pull': 'push-pull',
   push: 'push',
-  pull: 'pull (lazy push)',
-  'pull-only': 'pull-only',
+  pull: 'lazy push',
+  'pull-only': 'pull',
 }
 
 export const bytes = (n: number): string =>
   n < 1_000 ? `${Math.round(n)} B` : n < 1e6 ? `${(n / 1e3).toFixed(1)} kB` : `${(n / 1e6).toFixed(1)} MB`
+
+export const exactBytes = (n: number): string => `${n.toLocaleString('en')} B`
 
 export const duration = (ms: number): string =>
   ms < 1_000 ? `${Math.round(ms)} ms` : `${(ms / 1_000).toFixed(1)} s`

@@ -1,81 +1,118 @@
-import type { Spread, View } from '../model.js'
-import { chart } from './chart.js'
-import { byId, figures, fill, html, note, svg, table } from './dom.js'
-import { bytes, duration, MODE_LABELS } from './format.js'
+import { hasRounds, type ModeResult, type Spread, type View } from '../model.js'
+import { type Axis, type Chart, chart } from './chart.js'
+import { drawComparison } from './comparison-table.js'
+import { byId, type Child, figures, fill, html, note, setAttributes, svg, table } from './dom.js'
+import { count, duration, exactBytes, MODE_LABELS } from './format.js'
+import { icon, SYMBOLS, tally } from './symbols.js'
 
-const FIGURES = ['Members reached', 'Last arrival', 'Bytes sent', 'Copies sent']
+/** How the members got one write. */
+type Curve = Pick<ModeResult, 'settings' | 'members' | 'arrivalsMs'>
 
-const lastArrival = ({ arrivalsMs }: Spread): number => arrivalsMs.at(-1) ?? 0
+/** The line in the chart that marks the moment on the stage. */
+let playhead: { line: SVGElement; x: Chart['x']; maxMs: number } | undefined
 
-function costOf({ cost }: Spread, show: (cost: { bytes: number; copies: number }) => string): string {
-  return cost === 'measuring' ? '…' : cost === 'unknown' ? '–' : show(cost)
+const lastArrival = ({ arrivalsMs }: Curve): number => arrivalsMs.at(-1) ?? 0
+
+/** Counts in rounds if all curves have the same. */
+function timeAxis(curves: readonly Curve[]): Axis & { unit: string } {
+  const max = 1.12 * Math.max(400, ...curves.map(lastArrival))
+  const intervals = new Set(
+    curves.flatMap(({ settings }) => (hasRounds(settings) ? settings.intervalMs : [])),
+  )
+  const [intervalMs] = intervals
+  if (intervalMs === undefined || intervals.size > 1)
+    return { max, unit: 'time', format: (ms) => (max < 1_000 ? `${ms} ms` : `${ms / 1_000} s`) }
+  const everyMs = intervalMs * Math.ceil(max / intervalMs / 12)
+  const ticks = Array.from({ length: Math.floor(max / everyMs) + 1 }, (_, n) => n * everyMs)
+  return { max, ticks, unit: 'round', format: (ms) => `${ms / intervalMs}` }
 }
 
-function drawCurves(spreads: readonly Spread[], latest: Spread | null, height: number): SVGElement {
-  const max = 1.12 * Math.max(400, ...spreads.map(lastArrival))
-  const { root, x, y } = chart(
-    'Share of the members that have the write, over time',
-    height,
-    { max, format: (ms) => (max < 1_000 ? `${ms} ms` : `${ms / 1_000} s`) },
-    { max: 1, ticks: [0, 0.5, 1], format: (share) => `${100 * share}%` },
-  )
-  root.append(svg('text', { x: x(0), y: 11 }, 'Members that have the write'))
-  for (const spread of spreads) {
-    const steps = spread.arrivalsMs.map((ms, at) => `H${x(ms)}V${y((at + 1) / spread.members)}`).join('')
-    const kind = `curve mode-${spread.mode}`
-    const end = { cx: x(lastArrival(spread)), cy: y(spread.arrivalsMs.length / spread.members) }
+function drawCurves(curves: readonly Curve[], latest: Curve | undefined, height: number): SVGElement {
+  const time = timeAxis(curves)
+  const title = `Members that have the write, by ${time.unit}`
+  const share = { max: 1, ticks: [0, 0.5, 1], format: (part: number) => `${100 * part}%` }
+  const { root, x, y } = chart(title, height, time, share)
+  playhead = {
+    line: svg('line', { class: 'playhead', y1: y(0), y2: y(1), visibility: 'hidden' }),
+    x,
+    maxMs: time.max,
+  }
+  root.append(svg('text', { class: 'title', x: 0, y: 11 }, title), playhead.line)
+  for (const curve of curves) {
+    const { settings, members, arrivalsMs } = curve
+    const steps = arrivalsMs.map((ms, at) => `H${x(ms)}V${y((at + 1) / members)}`).join('')
+    const kind = `curve mode-${settings.mode}`
+    const end = { cx: x(lastArrival(curve)), cy: y(arrivalsMs.length / members) }
     root.append(
-      svg('path', { class: spread === latest ? `${kind} is-latest` : kind, d: `M${x(0)},${y(0)}${steps}` }),
-      svg('circle', { class: `dot mode-${spread.mode}`, r: 3.5, ...end }),
+      svg('path', { class: curve === latest ? `${kind} is-latest` : kind, d: `M${x(0)},${y(0)}${steps}` }),
+      svg('circle', { class: `dot mode-${settings.mode}`, r: 3.5, ...end }),
     )
   }
   return root
 }
 
-function describe(latest: Spread): HTMLElement[] {
-  const { writer, key, value, arrivalsMs, members } = latest
+/** Moves the chart's line to this moment of the latest write, or hides it. */
+export function drawPlayhead(atMs: number | null): void {
+  if (playhead === undefined) return
+  const x = playhead.x(atMs ?? 0)
+  setAttributes(playhead.line, {
+    x1: x,
+    x2: x,
+    visibility: atMs === null || atMs > playhead.maxMs ? 'hidden' : 'visible',
+  })
+}
+
+function describe({ writer, key, value, settings, receipts, members, bytes, copies }: Spread): Child[] {
   const what = html('code', {}, value === null ? key : `${key} = ${value}`)
-  const values = [
-    `${arrivalsMs.length} of ${members}`,
-    duration(lastArrival(latest)),
-    costOf(latest, (cost) => `≈ ${bytes(cost.bytes)}`),
-    costOf(latest, (cost) => String(cost.copies)),
-  ]
+  const lastMs = receipts.at(-1)?.atMs ?? 0
+  const action = `${writer} ${value === null ? 'deleted' : 'wrote'} `
   return [
-    html('p', { class: 'lead' }, `${writer} ${value === null ? 'deleted' : 'wrote'} `, what),
-    figures(...FIGURES.map((label, at): [string, string] => [label, values[at] ?? '–'])),
+    html('p', { class: 'lead' }, action, what, ` and spread it by ${MODE_LABELS[settings.mode]}`),
+    figures(
+      ['Members reached', `${receipts.length} of ${members}`],
+      hasRounds(settings)
+        ? ['Rounds', (lastMs / settings.intervalMs).toFixed(1)]
+        : ['Last arrival', duration(lastMs)],
+      ['Copies sent', String(copies)],
+      ['Bytes sent', exactBytes(bytes)],
+    ),
   ]
 }
 
-function explainCost({ cost }: Spread, isComparing: boolean): string {
-  if (cost === 'unknown')
-    return 'The cost is unknown, because a fault, a join or another write overlapped with this one.'
-  const method = 'Bytes are all traffic until gossip stops, less heartbeats and polls.'
-  if (cost !== 'measuring' && cost.repeats > 0) return `${method} Retransmissions: ${cost.repeats}.`
-  return isComparing ? method : `${method} To compare modes, change the mode below and write again.`
+function drawPackets({ flights, omitted }: Spread): Child[] {
+  const rows = tally(flights).map(({ kind, packets, bytes }) => {
+    const { label, meaning } = SYMBOLS[kind]
+    const name = html('span', {}, icon(kind), label, html('span', { class: 'meaning' }, meaning))
+    return [name, String(packets), exactBytes(bytes)]
+  })
+  return [
+    rows.length > 0 && table('numbers packets', ['Datagrams of this write', 'Count', 'Bytes'], rows),
+    omitted > 0 &&
+      note(`The recording is full: ${count(omitted, 'more datagram')} count only in the totals.`),
+  ]
 }
 
 export function drawGossip({ latest, byMode }: View['gossip']): void {
-  const rows = byMode.map((spread) => [
-    html('span', { class: `swatch mode-${spread.mode}` }, MODE_LABELS[spread.mode]),
-    String(spread.members),
-    duration(spread.delayMs),
-    duration(lastArrival(spread)),
-    costOf(spread, (cost) => bytes(cost.bytes)),
-    costOf(spread, (cost) => String(cost.copies)),
-  ])
-  const curves = [...byMode.filter(({ mode }) => mode !== latest?.mode), ...(latest === null ? [] : [latest])]
-  const isComparing = byMode.some(({ mode }) => mode !== latest?.mode)
-  const blank = [
-    html('p', { class: 'lead' }, 'Press ', html('b', {}, 'Write'), ', and watch the key spread.'),
-    figures(...FIGURES.map((label): [string, string] => [label, '–'])),
-  ]
+  // Rounds and hops do not share an axis.
+  const inRounds = latest === null || hasRounds(latest.settings)
+  const others = byMode.filter(
+    ({ settings }) => settings.mode !== latest?.settings.mode && hasRounds(settings) === inRounds,
+  )
+  const current =
+    latest === null ? undefined : { ...latest, arrivalsMs: latest.receipts.map(({ atMs }) => atMs) }
+  const isComparing = byMode.some(({ settings }) => hasRounds(settings))
+  const invitation = html(
+    'p',
+    { class: 'lead' },
+    'Choose a style, press ',
+    html('b', {}, 'Write'),
+    ', and watch.',
+  )
   fill(
-    byId('panel-gossip'),
-    ...(latest === null ? blank : describe(latest)),
-    drawCurves(curves, latest, isComparing ? 170 : 285),
-    isComparing &&
-      table('numbers', ['Latest write by mode', 'Members', 'Delay', 'Reached all', 'Bytes', 'Copies'], rows),
-    latest !== null && note(explainCost(latest, isComparing)),
+    byId('spread'),
+    ...(latest === null ? [invitation] : describe(latest)),
+    drawCurves(current === undefined ? others : [...others, current], current, isComparing ? 150 : 240),
+    ...(isComparing ? drawComparison(byMode) : []),
+    ...(latest === null ? [] : drawPackets(latest)),
   )
 }

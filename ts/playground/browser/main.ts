@@ -1,4 +1,4 @@
-import type { View } from '../model.js'
+import type { Panel, View } from '../model.js'
 import { connectControls, drawControls } from './controls.js'
 import { drawDetection } from './detection-panel.js'
 import { byId } from './dom.js'
@@ -6,29 +6,48 @@ import { drawGossip } from './gossip-panel.js'
 import { drawLog } from './log.js'
 import { drawPartition } from './partition-panel.js'
 import { connectSettings, drawSettings } from './settings-form.js'
-import { drawStage } from './stage.js'
 import { drawStories } from './story-bar.js'
-import { connectTabs } from './tabs.js'
+import { connectTabs, currentPanel } from './tabs.js'
+import { connectTheater, loadSpread, loadWalk, redrawStage, showCluster } from './theater.js'
 import { drawTraffic } from './traffic-panel.js'
 
-/** Each function replaces its part of the page, which keeps no history of its own. */
+/** How to draw each panel with the latest data. Only the open one is drawn, because only it has a width. */
+const panels = new Map<Panel, () => void>()
+
+function setPanel(panel: Panel, draw: () => void): void {
+  panels.set(panel, draw)
+  if (panel === currentPanel()) draw()
+}
+
+function redraw(): void {
+  panels.get(currentPanel())?.()
+  redrawStage()
+}
+
+/** Each function replaces its part of the page. */
 const DRAW: { [Field in keyof View]: (value: View[Field]) => void } = {
   stories: drawStories,
   settings: drawSettings,
   cluster(cluster) {
-    drawStage(cluster)
+    showCluster(cluster)
     drawControls(cluster)
   },
-  gossip: drawGossip,
-  detection: drawDetection,
-  partition: drawPartition,
-  traffic: drawTraffic,
+  gossip(gossip) {
+    loadSpread(gossip.latest)
+    setPanel('gossip', () => drawGossip(gossip))
+  },
+  detection: (detection) => setPanel('detection', () => drawDetection(detection)),
+  partition: (partition) => setPanel('partition', () => drawPartition(partition)),
+  walk: loadWalk,
+  traffic: (traffic) => setPanel('traffic', () => drawTraffic(traffic)),
   log: drawLog,
 }
 
 connectControls()
 connectSettings()
-connectTabs()
+connectTabs(redraw)
+connectTheater()
+addEventListener('resize', redraw)
 
 const events = new EventSource('events')
 for (const [field, draw] of Object.entries(DRAW))

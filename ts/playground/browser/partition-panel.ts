@@ -1,6 +1,6 @@
 import { drawRing } from '../../operation/http/ring-drawing.js'
 import { MEMBERS_MAX, type Repair, SAMPLE, type Side, type View } from '../model.js'
-import { bars, byId, fill, html, note, table } from './dom.js'
+import { bars, byId, fill, html, note, setEnabled, table } from './dom.js'
 import { bytes, count, duration } from './format.js'
 
 /** Gives each member the same color in every ring. */
@@ -42,7 +42,7 @@ function drawRepair(repair: Repair): HTMLElement {
     bars([
       bar('Anti-entropy', repairBytes),
       bar('All traffic', allBytes),
-      { ...bar('One full copy', stateBytes), isMuted: true },
+      { ...bar('Size of the state', stateBytes), isMuted: true },
     ]),
   )
 }
@@ -93,5 +93,5 @@ export function drawPartition(partition: View['partition']): void {
       repair.keys < SAMPLE.keys &&
       note('A state this small is cheaper to copy than to compare. Add the sample keys, and split again.'),
   )
-  byId('fill').hidden = keys.some(({ key }) => key.startsWith(SAMPLE.prefix))
+  setEnabled('fill', !keys.some(({ key }) => key.startsWith(SAMPLE.prefix)))
 }

@@ -1,4 +1,4 @@
-import { MODES, PHI_MODELS, PRESETS, RANGES, type Settings, type View } from '../model.js'
+import { MODES, PHI_MODELS, PRESETS, RANGES, type Settings, STYLES, type View } from '../model.js'
 import { send } from './api.js'
 import { byId, fill, html, setAttributes, setText } from './dom.js'
 import { MODE_LABELS } from './format.js'
@@ -6,10 +6,18 @@ import { MODE_LABELS } from './format.js'
 type Field = HTMLInputElement | HTMLSelectElement
 
 const fields = (): Field[] => [...byId('settings').querySelectorAll<Field>('[name]')]
+/** The buttons that apply several settings. */
+const shortcuts = new Map<HTMLElement, Partial<Settings>>()
 let current: Settings | undefined
 
 function show(field: Field): void {
   if (current !== undefined) field.value = String(current[field.name as keyof Settings])
+}
+
+/** The value of a field as its setting's type. An empty number stays text, so that the server rejects it. */
+function read({ name, value }: Field): string | number | boolean {
+  if (name === 'flush') return value === 'true'
+  return name in RANGES && value !== '' ? Number(value) : value
 }
 
 export function connectSettings(): void {
@@ -21,12 +29,19 @@ export function connectSettings(): void {
     if (name === 'mode') fill(field, ...MODES.map((mode) => option(mode, MODE_LABELS[mode])))
     if (name === 'model') fill(field, ...PHI_MODELS.map((model) => option(model)))
     field.addEventListener('change', async () => {
-      const value = range === undefined || field.value === '' ? field.value : Number(field.value)
-      if (!(await send({ type: 'configure', settings: { [name]: value } }))) show(field)
+      if (!(await send({ type: 'configure', settings: { [name]: read(field) } }))) show(field)
     })
   }
-  for (const [name, settings] of Object.entries(PRESETS))
-    byId(`preset-${name}`).addEventListener('click', () => send({ type: 'configure', settings }))
+  for (const [name, settings] of Object.entries(PRESETS)) addShortcut(byId(`preset-${name}`), settings)
+  for (const [name, settings] of Object.entries(STYLES)) {
+    const title = 'Restart the members in this style. Then write a key'
+    addShortcut(byId('styles').appendChild(html('button', { type: 'button', title }, name)), settings)
+  }
+}
+
+function addShortcut(button: HTMLElement, settings: Partial<Settings>): void {
+  shortcuts.set(button, settings)
+  button.addEventListener('click', () => send({ type: 'configure', settings }))
 }
 
 export function drawSettings({ values, options }: View['settings']): void {
@@ -37,10 +52,15 @@ export function drawSettings({ values, options }: View['settings']): void {
     const name = field.name as keyof Settings
     if (before?.[name] !== values[name]) show(field)
   }
-  for (const [name, preset] of Object.entries(PRESETS)) {
-    const matches = Object.entries(preset).every(([key, value]) => values[key as keyof Settings] === value)
-    setAttributes(byId(`preset-${name}`), { 'aria-pressed': String(matches) })
+  for (const [button, settings] of shortcuts) {
+    // The user can change the network without leaving a preset.
+    const matches = Object.entries(settings).every(
+      ([key, value]) => key === 'delayMs' || values[key as keyof Settings] === value,
+    )
+    setAttributes(button, { 'aria-pressed': String(matches) })
   }
+  for (const field of fields())
+    field.disabled = values.mode === 'tree' && (field.name === 'flush' || field.name === 'hotRounds')
   byId('tree-note').hidden = values.mode !== 'tree'
   const source = JSON.stringify(options)
     .replace(/"(\w+)":/g, ' $1: ')

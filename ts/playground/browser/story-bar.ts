@@ -4,7 +4,7 @@ import { byId, fill, html, setAttributes, setText } from './dom.js'
 import { openPanel } from './tabs.js'
 
 const INTRODUCTION =
-  'These are real hearsay members in one process, and every figure is measured from them. Play a story, or select a member and write a key, silence it or kill it.'
+  'These are real hearsay members in one process, and every message that is drawn was really sent. Play a story, or select a member and write a key, silence it or kill it.'
 
 let lastCue: number | undefined
 
@@ -23,6 +23,9 @@ export function drawStories({ all, current }: View['stories']): void {
   setText(byId('story-text'), all.find(({ id }) => id === current?.id)?.text ?? INTRODUCTION)
   setText(byId('story-step'), current === null ? '' : (current.step ?? 'Finished. You can take over.'))
   byId('story-step').classList.toggle('is-playing', typeof current?.step === 'string')
-  if (current !== null && current.cue !== lastCue) openPanel(current.panel)
+  if (current !== null && current.cue !== lastCue) {
+    byId<HTMLInputElement>('slow').checked = current.isSlow
+    openPanel(current.panel)
+  }
   lastCue = current?.cue
 }

@@ -1,28 +1,48 @@
 import type { Panel } from '../model.js'
-import { byId, setAttributes } from './dom.js'
+import { arrowStep, byId, onPress, setAttributes } from './dom.js'
 
-const PANELS: readonly Panel[] = ['gossip', 'detection', 'partition', 'traffic']
+const PANELS: readonly Panel[] = ['gossip', 'detection', 'partition', 'merkle', 'traffic']
+
+/** The panel that shows the effect of each button. */
+const EFFECTS = {
+  silence: 'detection',
+  kill: 'detection',
+  leave: 'detection',
+  add: 'traffic',
+} as const
+
+let current: Panel = 'gossip'
+let onOpen = (): void => {}
+
+export const currentPanel = (): Panel => current
 
 export function openPanel(panel: Panel): void {
+  current = panel
   for (const name of PANELS) {
-    setAttributes(byId(`tab-${name}`), { 'aria-selected': String(name === panel) })
-    byId(`panel-${name}`).hidden = name !== panel
+    const isOpen = name === panel
+    setAttributes(byId(`tab-${name}`), { 'aria-selected': String(isOpen), tabindex: isOpen ? 0 : -1 })
+    byId(`panel-${name}`).hidden = !isOpen
   }
+  onOpen()
 }
 
-export function connectTabs(): void {
-  for (const name of PANELS) byId(`tab-${name}`).addEventListener('click', () => openPanel(name))
-  // An action opens the panel that shows its effect. In a split, that of a write is the differing key.
-  const effects = {
-    silence: 'detection',
-    kill: 'detection',
-    leave: 'detection',
-    split: 'partition',
-    add: 'traffic',
-  } as const
-  for (const [id, panel] of Object.entries(effects))
-    byId(id).addEventListener('click', () => openPanel(panel))
-  const showWrite = (): void =>
-    openPanel(byId('stage').classList.contains('is-split') ? 'partition' : 'gossip')
-  for (const id of ['write', 'delete']) byId(id).addEventListener('click', showWrite)
+/** `listener` is called after a panel has opened. */
+export function connectTabs(listener: () => void): void {
+  openPanel(current)
+  onOpen = listener
+  for (const [at, name] of PANELS.entries()) {
+    onPress(`tab-${name}`, () => openPanel(name))
+    byId(`tab-${name}`).addEventListener('keydown', (event) => {
+      const next = PANELS.at((at + arrowStep(event)) % PANELS.length) ?? name
+      if (next === name) return
+      event.preventDefault()
+      openPanel(next)
+      byId(`tab-${next}`).focus()
+    })
+  }
+  for (const [id, panel] of Object.entries(EFFECTS)) onPress(id, () => openPanel(panel))
+  // In a split, the effect of a write is the key that differs.
+  const isSplit = (): boolean => byId('stage').classList.contains('is-split')
+  for (const id of ['write', 'delete']) onPress(id, () => openPanel(isSplit() ? 'partition' : 'gossip'))
+  onPress('split', () => openPanel(isSplit() ? 'merkle' : 'partition'))
 }

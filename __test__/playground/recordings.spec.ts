@@ -1,0 +1,112 @@
+// How the playground reads packets: their roles in a spread, and the Merkle walk.
+import test from 'ava'
+import type { Cluster } from '../../ts/index.js'
+import type { TapMessage } from '../../ts/native.js'
+import { RoleClassifier } from '../../ts/playground/roles.js'
+import { WalkTracker } from '../../ts/playground/walks.js'
+import type { Packet } from '../../ts/playground/wiretap.js'
+
+const ID = 7
+
+/** `route` is the sender's letter and then the receiver's. */
+function packet(route: string, messages: TapMessage[], isRepair = false): Packet {
+  const [from = '', to = ''] = route
+  return {
+    from,
+    to,
+    receiver: {} as Cluster,
+    sentAt: 0,
+    dueAt: 0,
+    bytes: 10,
+    isRepair,
+    isLost: false,
+    messages,
+  }
+}
+
+/** Classifies packets such as `ab ihave rumor_poll`. Only the member `a` has the write. */
+function roles(...lines: string[]): string {
+  const classifier = new RoleClassifier(ID)
+  return lines
+    .map((line) => {
+      const [route = '', ...kinds] = line.split(' ')
+      const sent = packet(
+        route,
+        kinds.map((kind) => (kind === 'other' ? { kind: 'ihave', ids: [ID + 1] } : { kind, ids: [ID] })),
+      )
+      const role = classifier.classify(sent)
+      if (sent.to === 'a') classifier.noteArrival(sent)
+      return role ?? '-'
+    })
+    .join(' ')
+}
+
+test('a copy is pushed or pulled, depending on which member started the exchange', (t) => {
+  t.is(roles('ab record'), 'pushed')
+  t.is(roles('ab ihave', 'ba want', 'ab record'), 'summary request pushed')
+  t.is(roles('ab ihave rumor_poll', 'ba want', 'ab record'), 'summary request pushed')
+  t.is(roles('ba rumor_poll', 'ab ihave', 'ba want', 'ab record'), 'poll summary request pulled')
+  t.is(roles('ba other rumor_poll', 'ab record', 'ab record'), 'poll pulled pushed')
+  // Neither an unanswered poll nor that of another member makes a later push a pull.
+  t.is(roles('ba rumor_poll', 'ab ihave rumor_poll', 'ba want', 'ab record'), 'poll summary request pushed')
+  t.is(roles('ca rumor_poll', 'ab record'), 'poll pushed')
+  t.is(roles('ab other', 'ab heartbeat'), '- -')
+})
+
+test('only the acknowledgement of a datagram that carried the write belongs to it', (t) => {
+  const classifier = new RoleClassifier(ID)
+  classifier.classify(
+    packet('ab', [
+      { kind: 'relay', relayNumbers: [5] },
+      { kind: 'record', ids: [ID] },
+    ]),
+  )
+  const ack = (route: string, number: number) =>
+    classifier.classify(packet(route, [{ kind: 'relay_ack', relayNumbers: [number] }]))
+  t.deepEqual([ack('ba', 5), ack('ba', 6), ack('ca', 5)], ['ack', undefined, undefined])
+})
+
+test('a walk has the nodes that were compared, and the newer version of each key', (t) => {
+  const walks = new WalkTracker()
+  const send = (route: string, ...messages: TapMessage[]): void =>
+    walks.observe({ type: 'sent', at: 0, packet: packet(route, messages, true) })
+  const digests = Array.from({ length: 16 }, (_, n) => n)
+  const root = { level: 0, index: 0, differing: 0, digests }
+  const [older, newer] = [1, 2].map((version) => 0x3a_17 * 2 ** 32 + version) as [number, number]
+  send('ab', { kind: 'walk', seq: 1, salt: 9, nodes: [root] })
+  // A session in the other direction can use the same numbers.
+  send('ba', { kind: 'walk', seq: 1, salt: 8, nodes: [root] })
+  send('ab', { kind: 'diff', seq: 1, nodes: [{ ...root, differing: 0xffff }] })
+  send('ba', { kind: 'diff', seq: 1, nodes: [{ ...root, differing: 1 << 3 }] })
+  send('ab', { kind: 'list', seq: 2, ranges: [{ first: 0x3a_00, last: 0x3a_ff, records: 4 }] })
+  // This diff acknowledges the list. Its items are no nodes.
+  send(
+    'ba',
+    { kind: 'ihave', ids: [older] },
+    { kind: 'diff', seq: 2, nodes: [{ ...root, level: 3, digests: [] }] },
+  )
+  t.falsy(walks.view)
+  send('ab', { kind: 'want', ids: [older] })
+  send('ba', { kind: 'record', ids: [older], keys: ['color'] })
+  send('ab', { kind: 'ihave', ids: [newer] })
+  t.deepEqual(walks.view?.keys, [], 'the outdated version has not moved')
+  send('ba', { kind: 'want', ids: [newer] })
+  send('ab', { kind: 'record', ids: [newer], keys: ['color'] })
+  // Gossip passes the repaired key on.
+  send('ba', { kind: 'record', ids: [newer], keys: ['color'] })
+  send('ac', { kind: 'record', ids: [newer], keys: ['color'] })
+
+  const { nodes = [], keys, bytes } = walks.view ?? {}
+  const differing = nodes.flatMap(({ level, index, verdict }) =>
+    verdict?.differs ? [[level, index, verdict.step]] : [],
+  )
+  t.deepEqual(differing, [
+    [0, 0, 0],
+    [1, 3, 2],
+    [2, 0x3a, 3],
+  ])
+  t.is(nodes.filter(({ verdict }) => verdict?.differs === false).length, 30)
+  t.is(nodes.length, 33)
+  t.deepEqual(keys, [{ key: 'color', level: 2, index: 0x3a, to: 'b', step: 9 }])
+  t.is(bytes, 90)
+})

@@ -1,0 +1,51 @@
+import { hasRounds, type Mode, type ModeResult } from '../model.js'
+import { type Child, html, note, table } from './dom.js'
+import { duration, exactBytes, MODE_LABELS } from './format.js'
+
+/** The expected rounds until n members have a rumor, with one call in each round, up to an added constant. */
+const PUBLISHED: Partial<Record<Mode, { formula: string; rounds(n: number): number }>> = {
+  push: { formula: 'log₂ n + ln n', rounds: (n) => Math.log2(n) + Math.log(n) },
+  'pull-only': { formula: 'log₂ n + log₂ ln n', rounds: (n) => Math.log2(n) + Math.log2(Math.log(n)) },
+  'push-pull': {
+    formula: 'log₃ n + log₂ ln n',
+    rounds: (n) => Math.log(n) / Math.log(3) + Math.log2(Math.log(n)),
+  },
+}
+/** The formulas describe large groups, and are meaningless for smaller ones than this. */
+const MEMBERS_MIN = 4
+
+function published({ settings, members }: ModeResult): Child {
+  const { mode, fanout, flush, lossPercent } = settings
+  const { formula, rounds } = PUBLISHED[mode] ?? {}
+  if (rounds === undefined || fanout !== 1 || flush || lossPercent > 0 || members < MEMBERS_MIN) return '–'
+  return html('span', {}, html('small', {}, `${formula} =`), rounds(members).toFixed(1))
+}
+
+function measured({ settings, durationsMs }: ModeResult): Child {
+  const mean = durationsMs.reduce((sum, ms) => sum + ms, 0) / durationsMs.length
+  const inRounds = (ms: number): string => (ms / settings.intervalMs).toFixed(1)
+  const [total, each] = hasRounds(settings)
+    ? [inRounds(mean), durationsMs.map(inRounds)]
+    : [duration(mean), []]
+  return html(
+    'span',
+    {},
+    each.length > 1 && html('small', { title: each.join(', ') }, `mean of ${each.length}:`),
+    html('b', {}, total),
+  )
+}
+
+export function drawComparison(results: readonly ModeResult[]): Child[] {
+  const rows = results.map((result) => {
+    const { settings, members, bytes, copies } = result
+    const size = html('small', {}, `n = ${members}`)
+    const mode = html('span', { class: `swatch mode-${settings.mode}` }, MODE_LABELS[settings.mode], size)
+    return [mode, measured(result), published(result), String(copies), exactBytes(bytes)]
+  })
+  return [
+    table('numbers comparison', ['Mode', 'Rounds', 'Published', 'Copies', 'Bytes'], rows),
+    note(
+      'Rounds vary by chance, so write again for a mean. The formulas omit a constant of about one round. Copies and bytes are those of the last write.',
+    ),
+  ]
+}

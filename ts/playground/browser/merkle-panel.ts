@@ -1,0 +1,91 @@
+import type { Walk, WalkPacket } from '../model.js'
+import { byId, fill, html, note, panelWidth, setAttributes, setText } from './dom.js'
+import { count, exactBytes } from './format.js'
+import { drawTrees, hiddenSubtrees } from './merkle-drawing.js'
+import type { Player } from './player.js'
+
+const KEYS_NAMED_MAX = 3
+const INVITATION =
+  'The Merkle trees appear here when a repair moves a key. To cause one, add the sample keys under Replicas, split the cluster, write on both sides, and heal a few seconds later. Or play the story “Split and heal”.'
+
+/** What is on the page, which changes far less often than the stage. */
+let drawn: { walk: Walk | null; position: number; width: number } | undefined
+
+function describeRecords(walk: Walk, { records }: WalkPacket, step: number): string {
+  const newer = walk.keys.filter((key) => key.step === step).map(({ key }) => `the key “${key}”`)
+  const named = newer.length > KEYS_NAMED_MAX ? [count(newer.length, 'key')] : newer
+  const outdated =
+    records > newer.length ? [count(records - newer.length, 'outdated or repeated version')] : []
+  return `sends ${[...named, ...outdated].join(', ')}`
+}
+
+function describe(walk: Walk, packet: WalkPacket, step: number): string {
+  const { kinds, digests, differing, listed, offered, requested, records, isLost } = packet
+  const place = walk.nodes.length > 1 ? ' under the nodes that differ' : ''
+  const parts = [
+    kinds.includes('walk') && `sends the digests of ${count(digests, 'node')}`,
+    differing > 0 && `finds that ${differing} ${differing === 1 ? 'differs' : 'differ'}`,
+    differing > 0 && digests > 0 && `sends the ${digests} digests below`,
+    listed !== null && `lists its ${count(listed, 'key')}${place}`,
+    records > 0 && describeRecords(walk, packet, step),
+    offered > 0 && `offers ${count(offered, 'key')}`,
+    requested > 0 && `requests ${count(requested, 'key')}`,
+  ].filter(Boolean)
+  return `${parts.join(', and ') || 'finds no difference'}${isLost ? ' (lost)' : ''}`
+}
+
+/** Lists the packets as buttons. Existing ones are kept, so that they keep the focus. */
+function drawPackets(walk: Walk | null, player: Player): void {
+  const [list, packets] = [byId('walk'), walk?.packets ?? []]
+  while (list.children.length > packets.length) list.lastChild?.remove()
+  for (const [at, packet] of packets.entries()) {
+    if (at === list.children.length) {
+      const button = html('button', { type: 'button' })
+      button.addEventListener('click', () => player.seek(at + 1))
+      list.append(html('li', {}, button))
+    }
+    fill(
+      list.children[at]?.firstChild as HTMLElement,
+      html('b', {}, `${packet.from} → ${packet.to}`),
+      html('span', {}, walk && describe(walk, packet, at + 1)),
+      html('span', { class: 'size' }, exactBytes(packet.bytes)),
+    )
+  }
+}
+
+function explain(walk: Walk, width: number): string {
+  const hidden = hiddenSubtrees(walk, width)
+  return [
+    walk.nodes.length === 1
+      ? 'A member with at most 220 keys lists them all, without a walk. Add the sample keys to see one.'
+      : 'A digest covers all keys below its node, so equal nodes are never opened.',
+    hidden > 0 && `The drawing omits the children of ${count(hidden, 'more node')}.`,
+    walk.omitted > 0 && `The list omits the last ${count(walk.omitted, 'datagram')}.`,
+  ]
+    .filter(Boolean)
+    .join(' ')
+}
+
+export function drawMerkle(walk: Walk | null, player: Player): void {
+  const [{ position }, width] = [player, panelWidth()]
+  if (drawn?.walk === walk && drawn.position === position && drawn.width === width) return
+  if (drawn?.walk !== walk) drawPackets(walk, player)
+  drawn = { walk, position, width }
+  setText(byId('walk-note'), walk === null ? '' : explain(walk, width))
+  if (walk === null) return void fill(byId('trees'), note(INVITATION))
+  for (const [at, button] of [...byId('walk').querySelectorAll('button')].entries())
+    setAttributes(button, {
+      'aria-current': String(at + 1 === position),
+      class: at < position ? '' : 'is-ahead',
+    })
+  const { requester, responder, keys, packets, omitted, bytes } = walk
+  const cost = ` with ${count(packets.length + omitted, 'datagram')}, ${exactBytes(bytes)} in all`
+  const lead = html(
+    'p',
+    {},
+    `${requester} and ${responder} repaired `,
+    html('b', {}, count(keys.length, 'key')),
+    cost,
+  )
+  fill(byId('trees'), lead, drawTrees(walk, position, width))
+}

@@ -1,0 +1,37 @@
+import { isDeepStrictEqual } from 'node:util'
+import { MODES, type Mode, type ModeResult, type Spread } from './model.js'
+
+/** The writes that are kept for each mode. */
+const WRITES_MAX = 5
+
+/** Keeps the latest undisturbed writes of each gossip mode. It outlives restarts, so that modes can be compared. */
+export class ModeComparison {
+  /** The writes of a mode have the same settings and cluster size. The latest is last. */
+  readonly #spreads = new Map<Mode, Spread[]>()
+
+  get view(): ModeResult[] {
+    return MODES.flatMap((mode) => {
+      const spreads = this.#spreads.get(mode) ?? []
+      const latest = spreads.at(-1)
+      if (latest === undefined) return []
+      const { settings, members, bytes, copies, receipts } = latest
+      const durationsMs = spreads.map((spread) => spread.receipts.at(-1)?.atMs ?? 0)
+      return { settings, members, bytes, copies, durationsMs, arrivalsMs: receipts.map(({ atMs }) => atMs) }
+    })
+  }
+
+  /** Keeps a finished write, unless anti-entropy had to deliver it. Adding it again has no effect. */
+  add(spread: Spread): void {
+    const { settings, members, receipts } = spread
+    const earlier = this.#spreads.get(settings.mode) ?? []
+    if (earlier.includes(spread) || receipts.some(({ way }) => way === 'repaired')) return
+    const alike = earlier.filter(
+      (one) => one.members === members && isDeepStrictEqual(one.settings, settings),
+    )
+    this.#spreads.set(settings.mode, [...alike, spread].slice(-WRITES_MAX))
+  }
+
+  clear(): void {
+    this.#spreads.clear()
+  }
+}
