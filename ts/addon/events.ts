@@ -61,7 +61,7 @@ export type PlainEvent =
   | { type: 'logged'; level: LogLevel; message: string; facts: object }
   | { type: 'lockGranted'; request: number; token: number }
   | { type: 'lockLost'; request: number }
-  | { type: 'lockRefused'; request: number; code: string; message: string }
+  | { type: 'lockRefused'; request: number; code: string; message: string; holder: string }
   | { type: 'updateAdvanced'; request: number }
   | { type: 'seedLookupDue' }
 
@@ -150,7 +150,13 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
     case 61:
       return { type: 'lockLost', request: reader.number() }
     case 62:
-      return { type: 'lockRefused', request: reader.number(), code: reader.text(), message: reader.text() }
+      return {
+        type: 'lockRefused',
+        request: reader.number(),
+        code: reader.text(),
+        message: reader.text(),
+        holder: reader.text(),
+      }
     case 63:
       return { type: 'updateAdvanced', request: reader.number() }
     case 64:

@@ -506,11 +506,7 @@ export class Locks {
       if (held !== undefined) held.step = undefined
     } else if (event.type === 'lockRefused') {
       const pending = this.#pending.get(event.request)
-      const isOwn = event.message === `${this.#host.name()} holds it`
-      const why = isOwn
-        ? `${event.message}, which is this member; release it first, because locks are not reentrant`
-        : event.message
-      pending?.reject(lockRefusedError(pending.key, event.code, why))
+      pending?.reject(lockRefusedError(pending.key, event, this.#host.name()))
     } else if (event.type === 'lockGranted') {
       const pending = this.#pending.get(event.request)
       if (pending === undefined) return
@@ -580,10 +576,16 @@ function isLockLostError(error: unknown): error is HearsayError {
   return codeOf(error) === 'ERR_HEARSAY_LOCK_LOST'
 }
 
-function lockRefusedError(key: string, code: string, message: string): HearsayError {
-  const text = message.includes(' holds it')
-    ? `the lock '${key}' is not free: ${message}`
-    : `no lock '${key}': ${message}`
+/** Why a request was refused. `holder` is the name of the member that holds the lock, or empty. */
+interface Refusal {
+  code: string
+  message: string
+  holder: string
+}
+
+function lockRefusedError(key: string, { code, message, holder }: Refusal, ownName: string): HearsayError {
+  let text = holder === '' ? `no lock '${key}': ${message}` : `the lock '${key}' is not free: ${message}`
+  if (holder === ownName) text += ', which is this member; release it first, because locks are not reentrant'
   return fromNative(Object.assign(new Error(text), { code }))
 }
 

@@ -1,10 +1,18 @@
 // Removing a member that only seems dead can give both sides of a partition a quorum. These texts warn of that.
 import type { Member } from '../common/member.js'
 import { quoteForShell } from '../common/plain.js'
-import type { Health } from './health.js'
+import type { Health, ProblemCode } from './health.js'
 
 /** The default phi at which a heartbeat is overdue. */
 export const PHI_OVERDUE = 8
+
+/** The problems whose `member` is a process that locks or updates wait for. */
+const AWAITED_MEMBER_CODES: ReadonlySet<ProblemCode> = new Set([
+  'no-lock-quorum',
+  'locks-not-bootstrapped',
+  'updates-waiting',
+  'state-incomplete',
+])
 
 interface ClusterView {
   health(): Health
@@ -29,14 +37,15 @@ export function forceLeaveWarning(cluster: ClusterView, name: string): string | 
     (voter) => voter.name === name && (voter.status === 'dead' || (voter.status === 'alive' && !responds)),
   )
   // After a restart or before the first lock, this member does not know who votes.
-  const mayVote = ({ code, member: subject, evidence }: Health['problems'][number]): boolean =>
-    subject === name
-      ? code === 'updates-waiting' ||
-        code === 'state-incomplete' ||
-        (voters.length === 0 && 'vanished' in evidence)
-      : code === 'no-lock-quorum' &&
-        voters.length === 0 &&
-        (member === undefined || String(evidence.detail).includes(name))
+  const knowsVoters = voters.length > 0
+  const isDeadOrUnknown = member === undefined || member.liveness === 'dead'
+  const mayVote = ({ code, member: subject, evidence }: Health['problems'][number]): boolean => {
+    if (subject === name) return AWAITED_MEMBER_CODES.has(code) || (!knowsVoters && 'vanished' in evidence)
+    const namesNoMember = subject === undefined
+    const blocksLocks =
+      code === 'no-lock-quorum' || (code === 'locks-not-bootstrapped' && 'detail' in evidence)
+    return blocksLocks && namesNoMember && !knowsVoters && isDeadOrUnknown
+  }
   return isSilentVoter || cluster.health().problems.some(mayVote)
     ? `no member saw ${name} exit, and locks may depend on it: ${FORCE_LEAVE_RISK}`
     : null

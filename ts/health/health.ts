@@ -52,6 +52,7 @@ export type ProblemCode =
   | 'members-full'
   | 'no-lock-quorum'
   | 'quorum-at-risk'
+  | 'voters-without-storage'
   | 'profiles-differ'
   | 'deployment-size-exceeded'
   | 'high-latency'

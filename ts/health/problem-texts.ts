@@ -194,9 +194,13 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
           `this member or its peers cannot keep up with the traffic: ${facts.dropped} messages were dropped, although the bandwidth limit was not reached`,
           'Check the members for CPU overload or throttling, and the network for congestion. Add CPU or write less. Until then, replication lags and broadcasts can be lost.',
         ],
-  'no-lock-quorum': ({ detail }) => [
+  'no-lock-quorum': ({ detail, member }) => [
     `no lock can be granted without a quorum: ${detail}`,
-    'Restore the network or the seeds first. If you have confirmed that the missing processes have stopped, run: hearsay recover',
+    missingVoterRemedy(member),
+  ],
+  'voters-without-storage': ({ detail }) => [
+    `this member has \`storage\`, but some voters have none, so locks can need an operator after a crash of all members: ${detail}`,
+    'Set `storage` on these members too, or keep them from voting with `locks: { voter: false }`.',
   ],
   'quorum-at-risk': ({ detail, facts }) => [
     `locks and updates would stop if ${detail} were lost: it runs ${facts.votersThere} of ${facts.voters} voters`,
@@ -218,10 +222,13 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `this member has not received the whole state, and ${member} at ${address}, which may have more of it, is unreachable; \`ready()\`, locks and updates wait`,
     `Bring ${member} back, or continue without the keys that only it had. ${forceLeaveAdvice(member)}`,
   ],
-  'locks-not-bootstrapped': () => [
-    "no lock can be granted: `locks.bootstrap` is 'manual', and this member knows no voters that are running",
-    'If other members grant locks, repair the network between them and this member. Otherwise run once: hearsay bootstrap-locks',
-  ],
+  'locks-not-bootstrapped': ({ detail, member }) =>
+    detail
+      ? [`no lock can be granted: ${detail}`, missingVoterRemedy(member)]
+      : [
+          "no lock can be granted: `locks.bootstrap` is 'manual', and this member knows no voters that are running",
+          'If other members grant locks, repair the network between them and this member. Otherwise run once: hearsay bootstrap-locks',
+        ],
   'lock-groups-merged': ({ facts }) => [
     `two groups of voters granted locks independently until ${formatUtc(epochMs() - (facts.agoMs ?? 0))}, so a lock may have had two holders, and confirmed updates may be lost`,
     "Check the data that locks and `update` protect. To rule out a split brain, set `locks.bootstrap: 'manual'`.",
@@ -360,4 +367,11 @@ export function toProblem(found: Finding): Problem {
     ...(address === '' ? {} : { address }),
     evidence: detail === '' ? facts : { ...facts, detail },
   }
+}
+
+/** `member` is empty unless locks wait for that voter, and `forceLeave` ends the wait. */
+function missingVoterRemedy(member: string): string {
+  return member
+    ? `Reconnect ${member}, or start it with its storage directory. ${forceLeaveAdvice(member)}`
+    : 'Restore the network or the seeds first. If you have confirmed that the missing processes have stopped, run: hearsay recover'
 }

@@ -265,8 +265,9 @@ export interface ClusterOptions {
         presumeDeadAfterMs?: number | undefined
         /**
          * With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
-         * only `cluster.bootstrapLocks()` does, which rules out a split brain
-         * (docs/production/quorum.md#bootstrap-manually). Set the same on all members. Default `'auto'`.
+         * an operator does, which rules out a split brain (docs/production/quorum.md#bootstrap-manually).
+         * With `storage` that is needed only once: after a restart of all members, locks resume when the
+         * directories of the last voters are back. Set the same on all members. Default `'auto'`.
          */
         bootstrap?: 'auto' | 'manual' | undefined
         /**

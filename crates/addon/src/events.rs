@@ -119,7 +119,7 @@ kinds! {
     /// `token` is the fencing token.
     60 LockGranted(request: number, token: number) control;
     61 LockLost(request: number) control;
-    62 LockRefused(request: number, code: text, message: text) control;
+    62 LockRefused(request: number, code: text, message: text, holder: text) control;
     /// The atomic update under this lock can read its value or, on the second event, its write is confirmed.
     63 UpdateAdvanced(request: number) control;
     /// All seeds may have exited, so the seed function must be called now.
@@ -286,6 +286,7 @@ impl EventQueue {
             }
             Event::LockLost { request } => self.pack(Kind::LockLost, |w| w.number(request as f64)),
             Event::LockRefused { request, why } => self.pack(Kind::LockRefused, |w| {
+                let holder = if let LockRefusal::Held(name) = &why { name.clone() } else { None };
                 let (code, message) = match why {
                     LockRefusal::Held(Some(name)) => ("ERR_HEARSAY_TIMEOUT", format!("{name} holds it")),
                     LockRefusal::Held(None) => {
@@ -298,7 +299,7 @@ impl EventQueue {
                         ("ERR_HEARSAY_BUSY", "the lock coordinator has too many requests".to_owned())
                     }
                 };
-                w.number(request as f64).text(code).text(&message)
+                w.number(request as f64).text(code).text(&message).text(holder.as_deref().unwrap_or_default())
             }),
             Event::SeedLookupDue => self.pack(Kind::SeedLookupDue, |w| w),
             Event::LockTerm(_) | Event::BlockedChanged => Wake::No,

@@ -14,10 +14,10 @@ use hearsay_proto::record::{Record, RumorId, Tree};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
-    AckFlags, AnswerStatus, Beat, Cluster, Compared, CoverageRow, CoverageRows, DiffItem, Field, ForcedTerm,
-    Framing, GapReport, Header, Limits, ListRange, ListTag, LoopStatus, LostProcess, Message, Page,
-    PolledKey, ProcessRecord, QuorumReport, RelayGroup, Roots, SavedTerm, SavedVoter, SavedVoters, Span,
-    Survivors, VoterRecord, WalkItem, append_to_batch, begin, encode_message,
+    AckFlags, AnswerStatus, Beat, Cluster, Compared, CoverageRow, CoverageRows, DiffItem, Directories, Field,
+    ForcedTerm, Framing, GapReport, Header, LastVoter, Limits, ListRange, ListTag, LoopStatus, LostProcess,
+    Message, Page, PolledKey, ProcessRecord, QuorumReport, RelayGroup, Roots, SavedTerm, SavedVoter,
+    SavedVoters, Span, Survivors, VoterRecord, WalkItem, append_to_batch, begin, encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -279,6 +279,22 @@ const MESSAGES: [fn(&mut Maker) -> Message; 66] = [
         let terms = m.any::<Option<Term>>().map(|current| VotedTerms { current, accepted: None });
         let [exited, left] = [(); 2].map(|()| (0..m.below(4)).map(|_| m.any()).collect());
         Message::SavedTerm(Box::new(SavedTerm { terms, exited, left }))
+    },
+    |m| {
+        let voters = (0..m.below(4))
+            .map(|_| LastVoter {
+                is_given_up: m.any(),
+                id: m.any(),
+                needed_until: m.number(),
+                holder: m.any(),
+            })
+            .collect();
+        Message::Directories(Box::new(Directories {
+            is_request: m.any(),
+            asked: m.number(),
+            base: m.number(),
+            voters,
+        }))
     },
     |_| Message::SeedMinority,
     |_| Message::GapPoll,

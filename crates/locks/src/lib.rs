@@ -29,6 +29,6 @@ mod token_history;
 pub mod types;
 
 pub use eligibility::{Placement, Voting};
-pub use locks::{Joined, LockWait, Locks, LocksState, Vacancy, VoterState};
+pub use locks::{Joined, LockWait, Locks, LocksState, Resumption, Vacancy, VoterState};
 pub use message::{Body, Holders, LockMessage};
 pub use placement::Domains;

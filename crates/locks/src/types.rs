@@ -75,8 +75,8 @@ pub struct LocksConfig {
     pub blocked_max: Time,
     /// Time after which a dead member counts as exited; default never (`L14`).
     pub presume_dead_after: Option<Time>,
-    /// Whether only [`Locks::permit_bootstrap`](crate::Locks::permit_bootstrap) lets a member bootstrap a
-    /// group; default false (`L17`).
+    /// Whether a bootstrap needs [`Locks::permit_bootstrap`](crate::Locks::permit_bootstrap) or a
+    /// [`Resumption`](crate::Resumption); default false (`L17`, `L33`).
     pub is_bootstrap_manual: bool,
     /// This member votes only while no other member can (`L12`).
     pub declines_to_vote: bool,
@@ -235,10 +235,14 @@ pub enum LockRule {
     Signs,
     /// A member searches behind shared seed addresses from new ports (`J1`).
     NewFlows,
+    /// With manual bootstrap, closed ports at a voter's address do not stand in for its directory (`L33`).
+    PortsProveNothing,
+    /// Nor does another member at that address (`L33`).
+    AddressesProveNothing,
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 37] = [
+    pub const ALL: [(LockRule, &str); 39] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -276,6 +280,8 @@ impl LockRule {
         (LockRule::MissedUpdates, "missed-updates"),
         (LockRule::Signs, "signs"),
         (LockRule::NewFlows, "new-flows"),
+        (LockRule::PortsProveNothing, "ports-prove-nothing"),
+        (LockRule::AddressesProveNothing, "addresses-prove-nothing"),
     ];
 }
 

@@ -14,6 +14,7 @@ mod offer;
 mod peers;
 mod probation;
 mod removal;
+mod resumption;
 mod revival;
 mod saved_votes;
 mod state;
@@ -41,6 +42,7 @@ use campaign::{Campaign, Proposal};
 use client::Client;
 use leave::Handover;
 use removal::RemovalWait;
+pub use resumption::Resumption;
 use revival::HeirPromise;
 use saved_votes::SavedVotes;
 pub use state::{LocksState, VoterState};
@@ -213,6 +215,10 @@ impl Locks {
     }
 
     pub fn poll_message(&mut self) -> Option<(MemberId, LockMessage)> {
+        if self.is_term_withheld() {
+            // Retries replace these messages, so a stalled disk cannot fill the queue.
+            self.outbox.clear();
+        }
         self.outbox.pop_front()
     }
 

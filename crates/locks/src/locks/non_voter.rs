@@ -12,14 +12,15 @@ const GROUP_REQUEST_TTL: Time = SECOND;
 const REQUESTS_PER_DELEGATE: u32 = 20;
 
 impl Locks {
-    /// Whether this member, or a peer that declines to vote, is waiting for a lock.
+    /// Whether this member, or a peer that declines to vote, is waiting for a lock. A resumption counts too (`L33`).
     pub(super) fn has_lock_demand(&self) -> bool {
-        self.client.is_waiting() || self.now < self.bootstrap.requested_until
+        self.client.is_waiting() || self.now < self.bootstrap.requested_until || self.resumes_unasked()
     }
 
     /// The peer that bootstraps in place of this member, if this member declines to vote.
     pub(super) fn bootstrap_delegate(&self) -> Option<MemberId> {
-        if !self.eligibility.declines(self.id) {
+        // A resumed group must begin in the directory of one of the last voters (`L33`).
+        if !self.eligibility.declines(self.id) || self.is_resuming() {
             return None;
         }
         let is_willing = |id: &MemberId| !self.eligibility.declines(*id);

@@ -39,6 +39,8 @@ pub struct SavedVotes {
     /// Acks of Paxos proposals (ACCEPTED) that wait for a disk write, each with the required value of
     /// `changes_saved` and its recipient.
     pub deferred: VecDeque<(u64, MemberId, LockMessage)>,
+    /// The value that `changes_saved` must reach before any peer may learn of a resumed group (`L33`).
+    pub withheld_until: Option<u64>,
     pub next_report_at: Time,
 }
 
@@ -157,6 +159,7 @@ impl Locks {
             let queue = if to == self.id { &mut self.inbox } else { &mut self.outbox };
             queue.push_back((to, message));
         }
+        self.release_saved_term();
     }
 
     /// Saves the current term, and the proposal that this member has accepted. A member that has returned to a

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hearsay_locks::types::LockRule;
 
 use crate::gossip::Gossip;
+use crate::gossip::locks::EarlierVotersWait;
 use crate::membership::forming::{Census, Forming};
 use crate::shared::member::MemberId;
 use crate::shared::wire::GapReport;
@@ -17,6 +18,8 @@ use crate::time::Now;
 pub enum BootstrapProblem {
     /// `locks.bootstrap` is `'manual'`, and no operator has bootstrapped the locks.
     Manual,
+    /// Locks wait for voters from before a restart.
+    EarlierVoters(EarlierVotersWait),
     /// Too few members or seeds are reachable. The text names the missing ones.
     NoQuorum(String),
 }
@@ -81,11 +84,18 @@ impl Gossip {
 
     /// Why this member has no group of voters, if that needs an operator's attention.
     pub fn bootstrap_problem(&self) -> Option<BootstrapProblem> {
-        if self.locking.locks.awaits_operator() {
+        if self.needs_manual_bootstrap() {
             return Some(BootstrapProblem::Manual);
         }
-        let is_stalled = self.locking.locks.is_bootstrap_stalled() && self.locks_state().is_none();
-        is_stalled.then(|| self.describe_missing_voters()).flatten().map(BootstrapProblem::NoQuorum)
+        let is_stalled = self.locking.locks.is_bootstrap_stalled();
+        if let Some(wait) = self.earlier_voters_wait() {
+            let needs_attention = is_stalled || wait.is_manual || self.locks_state().is_some();
+            return needs_attention.then_some(BootstrapProblem::EarlierVoters(wait));
+        }
+        if !is_stalled || self.locks_state().is_some() {
+            return None;
+        }
+        self.describe_missing_voters().map(BootstrapProblem::NoQuorum)
     }
 
     /// Whether this member may have missed updates (`U13`).

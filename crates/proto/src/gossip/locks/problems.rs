@@ -3,15 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_locks::VoterState;
 use hearsay_locks::types::Presence;
 
 use crate::gossip::Gossip;
-use crate::shared::member::MemberId;
+use crate::shared::member::{HAS_STORAGE, MemberId};
+use crate::shared::wire::ProcessRecord;
 use crate::time::Now;
 
 /// Ends each error about a missing quorum.
 pub(super) const RECOVERY_ADVICE: &str = "restore the network or the seeds first; if you have confirmed that the missing \
                                processes have stopped, run `hearsay recover`";
+const MANUAL_BOOTSTRAP_ADVICE: &str = "locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once";
 /// A rollout removes no old pod until the new one is ready, so a new pod can wait for old ones forever.
 const CRASH_LOOP_ADVICE: &str = "if they are old pods that crash-loop, scale to zero and up again";
 
@@ -29,97 +32,34 @@ impl Gossip {
     /// Which voters are missing, as text for the user:
     /// `1 of 3 voters answers; missing: api-2 (dead for 40 s)`. `None` if all are alive.
     pub fn describe_missing_voters(&self) -> Option<String> {
-        if self.locking.locks.awaits_operator() {
-            return Some("locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once".to_owned());
+        if self.needs_manual_bootstrap() {
+            return Some(MANUAL_BOOTSTRAP_ADVICE.to_owned());
         }
-        let Some(state) = self.locks_state() else {
-            if let Some((met, expected)) = self.with_view(|view| self.forming.awaited_members(view)) {
-                return Some(format!(
-                    "a new cluster needs {expected} members (bootstrapExpect), and has {met}"
-                ));
-            }
-            if let Some(seed) = self.with_view(|view| self.forming.unjoinable_seeds(view)).first() {
-                return Some(format!(
-                    "a process runs at {seed} that this member cannot join, so it forms no new cluster; see health() \
-                     for the cause, and correct or stop that process"
-                ));
-            }
-            if self.with_view(|view| self.forming.waits_for_seeds(view)) {
-                return Some(
-                    "this member has not joined a cluster yet, because no seed has answered".to_owned(),
-                );
-            }
-            let census = self.seed_census();
-            let (here, unseen) = (census.reached(), census.missing());
-            if !self.forming.has_seen_majority() && !unseen.is_empty() {
-                let (all, unseen) = (here + unseen.len(), unseen.join(", "));
-                if self.forming.was_last_voter() {
-                    return Some(format!(
-                        "the cluster was scaled down to this member, but its other seeds may have started a new \
-                         one since: {unseen}; remove them from seeds, or set locks.presumeDeadAfterMs"
-                    ));
-                }
-                let when = if self.locking.locks.has_saved_terms() {
-                    "after a restart"
-                } else {
-                    "before the first lock"
-                };
-                return Some(format!(
-                    "{when}, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
-                ));
-            }
-            if let Some((met, expected)) = self.with_view(|view| self.forming.awaited_for_locks(view)) {
-                return Some(format!(
-                    "after a restart, locks need {expected} members (bootstrapExpect), and have {met}"
-                ));
-            }
-            if let Some(text) = self.describe_saved_voters() {
-                return Some(text);
-            }
-            let dissenters = self.locking.locks.dissenters().filter_map(|id| self.name_of(id));
-            let dissenters = Vec::from_iter(dissenters.take(NAMED_DISSENTERS_MAX)).join(", ");
-            if !dissenters.is_empty() {
-                return Some(format!(
-                    "before the first lock, every member must have seen more than half of its own seeds; not agreed yet: {dissenters}"
-                ));
-            }
-            let dead: Vec<Arc<str>> = self.roster.dead_ids().filter_map(|id| self.name_of(id)).collect();
-            let mut missing = self.describe_bootstrap_wait();
-            for (what, names) in [
-                ("dead:", dead.join(", ")),
-                ("not seen yet:", self.with_view(|view| self.forming.unknown_seeds(view)).join(", ")),
-            ] {
-                if !names.is_empty() {
-                    missing += &format!("; {what} {names}");
-                }
-            }
-            return Some(missing);
-        };
-        let absent = state.voters.iter().filter(|v| v.presence != Presence::Alive);
-        let named = absent.clone().filter_map(|v| {
-            let how = if v.presence == Presence::Exited { "exited" } else { "dead" };
-            let name = self.forming.record_of(v.id)?.name;
-            let is_replaced = self.roster.by_name(&name).is_some_and(|member| member.id() != v.id);
-            let which = if is_replaced { "an earlier process, " } else { "" };
-            Some(format!("{name} ({which}{how} for {} s)", v.since.as_secs()))
-        });
-        let mut missing = Vec::from_iter(named);
-        for (presence, what) in
-            [(Presence::Exited, "exited"), (Presence::Dead, "this member has no record of")]
-        {
-            let unnamed =
-                absent.clone().filter(|v| v.presence == presence && self.forming.record_of(v.id).is_none());
-            missing.extend(
-                Some(unnamed.count()).filter(|count| *count > 0).map(|count| format!("{count} that {what}")),
-            );
+        if let Some(wait) = self.earlier_voters_wait() {
+            return Some(wait.describe(&wait.voters));
         }
-        let absent = absent.count();
-        if absent == 0 {
+        match self.locks_state() {
+            Some(state) => self.describe_absent_voters(&state.voters),
+            None => Some(self.describe_missing_group()),
+        }
+    }
+
+    /// Whether locks wait for nothing but an operator's `bootstrapLocks`.
+    pub(in crate::gossip) fn needs_manual_bootstrap(&self) -> bool {
+        let locks = &self.locking.locks;
+        locks.awaits_operator()
+            && self.earlier_voters_wait().is_none()
+            && !self.with_view(|view| self.forming.are_directories_back(view, locks))
+    }
+
+    fn describe_absent_voters(&self, voters: &[VoterState]) -> Option<String> {
+        let absent = Vec::from_iter(voters.iter().filter(|voter| voter.presence != Presence::Alive));
+        if absent.is_empty() {
             return None;
         }
-        let (all, answer) = (state.voters.len(), state.voters.len() - absent);
-        let answers = if answer == 1 { "voters answers" } else { "voters answer" };
-        let text = format!("{answer} of {all} {answers}; missing: {}", missing.join(", "));
+        let (all, live) = (voters.len(), voters.len() - absent.len());
+        let answer = if live == 1 { "answers" } else { "answer" };
+        let text = format!("{live} of {all} voters {answer}; missing: {}", self.list_absent_voters(&absent));
         if !self.locking.locks.has_late_exits() {
             return Some(text);
         }
@@ -132,19 +72,102 @@ impl Gossip {
         })
     }
 
-    /// The voters from before a restart that keep this member from bootstrapping a group (`L31`).
-    fn describe_saved_voters(&self) -> Option<String> {
-        let awaited = self.with_view(|view| self.forming.awaited_saved_voters(view, &self.locking.locks));
-        let records = awaited.iter().filter_map(|id| self.forming.record_of(*id));
-        let mut names = Vec::from_iter(records.map(|record| record.name.to_string()));
-        names.sort();
-        if awaited.len() > names.len() {
-            names.push(format!("{} that this member has no record of", awaited.len() - names.len()));
+    /// Names the voters that this member has a record of, and counts the others.
+    fn list_absent_voters(&self, absent: &[&VoterState]) -> String {
+        let (mut list, mut unnamed_exited, mut unnamed_dead) = (Vec::new(), 0, 0);
+        for voter in absent {
+            let has_exited = voter.presence == Presence::Exited;
+            match self.forming.record_of(voter.id) {
+                Some(ProcessRecord { name, .. }) => {
+                    let which = if self.has_namesake(voter.id, &name) { "an earlier process, " } else { "" };
+                    let how = if has_exited { "exited" } else { "dead" };
+                    list.push(format!("{name} ({which}{how} for {} s)", voter.since.as_secs()));
+                }
+                None if has_exited => unnamed_exited += 1,
+                None => unnamed_dead += 1,
+            }
         }
-        let names = names.join(", ");
-        (!awaited.is_empty()).then(|| {
-            format!("after a restart, locks wait for the earlier voters, which may be running behind a partition: {names}")
-        })
+        if unnamed_exited > 0 {
+            list.push(format!("{unnamed_exited} that exited"));
+        }
+        if unnamed_dead > 0 {
+            list.push(format!("{unnamed_dead} that this member has no record of"));
+        }
+        list.join(", ")
+    }
+
+    /// Whether the member table has another process than `id` under its name.
+    pub(super) fn has_namesake(&self, id: MemberId, name: &str) -> bool {
+        self.roster.by_name(name).is_some_and(|member| member.id() != id)
+    }
+
+    /// Why this member has no group of voters yet.
+    fn describe_missing_group(&self) -> String {
+        if let Some(text) = self.describe_missing_members().or_else(|| self.describe_dissenters()) {
+            return text;
+        }
+        let mut text = self.describe_bootstrap_wait();
+        let dead = Vec::from_iter(self.roster.dead_ids().filter_map(|id| self.name_of(id)));
+        if !dead.is_empty() {
+            text += &format!("; dead: {}", dead.join(", "));
+        }
+        let unseen = self.with_view(|view| self.forming.unknown_seeds(view));
+        if !unseen.is_empty() {
+            text += &format!("; not seen yet: {}", unseen.join(", "));
+        }
+        text
+    }
+
+    /// Why this member has met too few members or seeds for a bootstrap, if it has.
+    pub(super) fn describe_missing_members(&self) -> Option<String> {
+        if let Some((met, expected)) = self.with_view(|view| self.forming.awaited_members(view)) {
+            return Some(format!("a new cluster needs {expected} members (bootstrapExpect), and has {met}"));
+        }
+        if let Some(seed) = self.with_view(|view| self.forming.unjoinable_seeds(view)).first() {
+            return Some(format!(
+                "a process runs at {seed} that this member cannot join, so it forms no new cluster; see health() \
+                 for the cause, and correct or stop that process"
+            ));
+        }
+        if self.with_view(|view| self.forming.waits_for_seeds(view)) {
+            return Some("this member has not joined a cluster yet, because no seed has answered".to_owned());
+        }
+        if let Some(text) = self.describe_missing_seeds() {
+            return Some(text);
+        }
+        let (met, expected) = self.with_view(|view| self.forming.awaited_for_locks(view))?;
+        Some(format!("after a restart, locks need {expected} members (bootstrapExpect), and have {met}"))
+    }
+
+    fn describe_missing_seeds(&self) -> Option<String> {
+        let census = self.seed_census();
+        let (here, unseen) = (census.reached(), census.missing());
+        if self.forming.has_seen_majority() || unseen.is_empty() {
+            return None;
+        }
+        let (all, unseen) = (here + unseen.len(), unseen.join(", "));
+        if self.forming.was_last_voter() {
+            return Some(format!(
+                "the cluster was scaled down to this member, but its other seeds may have started a new \
+                 one since: {unseen}; remove them from seeds, or set locks.presumeDeadAfterMs"
+            ));
+        }
+        let when =
+            if self.locking.locks.has_saved_terms() { "after a restart" } else { "before the first lock" };
+        Some(format!(
+            "{when}, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
+        ))
+    }
+
+    fn describe_dissenters(&self) -> Option<String> {
+        let dissenters = self.locking.locks.dissenters().filter_map(|id| self.name_of(id));
+        let names = Vec::from_iter(dissenters.take(NAMED_DISSENTERS_MAX)).join(", ");
+        if names.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "before the first lock, every member must have seen more than half of its own seeds; not agreed yet: {names}"
+        ))
     }
 
     /// What the first lock waits for, once this member has met enough seeds.
@@ -200,9 +223,9 @@ impl Gossip {
     }
 
     /// Why no lock can be granted, as text for the user. `None` if locks can be granted, or if no member has
-    /// ever requested one.
+    /// ever requested one. [`Gossip::bootstrap_problem`] reports a wait for earlier voters.
     pub fn locks_problem(&self) -> Option<String> {
-        self.locks_state().filter(|state| !state.can_decide)?;
+        self.locks_state().filter(|state| !state.can_decide && self.earlier_voters_wait().is_none())?;
         self.describe_missing_voters()
     }
 
@@ -212,12 +235,26 @@ impl Gossip {
             return None;
         }
         let missing = self.describe_missing_voters()?;
-        Some(if self.locking.locks.awaits_operator() {
+        Some(if self.needs_manual_bootstrap() {
             missing
+        } else if let Some(wait) = self.earlier_voters_wait() {
+            format!("{missing}; {}", wait.advice())
         } else if self.locks_state().is_none() {
             format!("{missing}; {RECOVERY_ADVICE}; {CRASH_LOOP_ADVICE}")
         } else {
             format!("{missing}; {RECOVERY_ADVICE}")
         })
+    }
+
+    /// The names of the live voters without storage, if this member has it. No directory can prove their exits, so
+    /// locks may need an operator after a crash of all members (`L31`, `L33`).
+    pub fn voters_without_storage(&self) -> Vec<Arc<str>> {
+        let Some(term) = self.locks_term().filter(|_| self.persistence.is_on()) else { return Vec::new() };
+        let live = term.voters.iter().filter(|id| self.roster.is_live(**id));
+        let diskless =
+            live.filter_map(|id| self.roster.profile(*id)).filter(|p| p.revision & HAS_STORAGE == 0);
+        let mut names = Vec::from_iter(diskless.map(|profile| profile.name.clone()));
+        names.sort();
+        names
     }
 }

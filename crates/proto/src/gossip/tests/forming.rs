@@ -1,5 +1,7 @@
 //! Tests the order of evidence by which members form a cluster (`docs/protocol/forming.md`).
 
+mod resumption;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -612,6 +614,38 @@ fn a_retired_directory_leaves_its_later_term_with_the_others() {
     assert!(!world.locks(0, secs(20)));
     let why = world.hosts[0].gossip.describe_missing_voters().unwrap();
     assert!(why.contains("m3"), "{why}");
+}
+
+#[test]
+fn a_member_with_storage_names_the_voters_without_it() {
+    let mut world = hosts(4, false);
+    world.hosts[0].disk = Some(BTreeMap::new());
+    let mut declining = config();
+    declining.locks.declines_to_vote = true;
+    world.boot(&[0, 1, 2], &[0]);
+    world.boot_with(3, declining, world.seeds(&[0]));
+    assert!(world.locks(0, secs(10)));
+    world.run(secs(5));
+    assert_eq!(world.hosts[0].gossip.voters_without_storage(), ["m1".into(), "m2".into()]);
+    assert_eq!(world.hosts[1].gossip.voters_without_storage(), []);
+}
+
+#[test]
+fn the_error_tells_an_earlier_voter_from_its_namesake_and_names_a_command_that_works() {
+    let mut world = cluster_with_storage();
+    (0..3).for_each(|host| world.stop(host));
+    world.hosts[2].disk = Some(BTreeMap::new());
+    world.hosts[2].address = SocketAddr::from(([10, 0, 0, 9], 7946));
+    world.boot(&[0, 1, 2], &[0, 1, 2]);
+    assert!(!world.locks(0, secs(15)));
+    assert_eq!(
+        world.hosts[0].gossip.describe_missing_quorum().unwrap(),
+        "after a restart, locks wait for the earlier voters, which may be running behind a partition: \
+         m2 (an earlier process at 10.0.0.3:7946); start or reconnect them first; if you have confirmed that they \
+         have stopped permanently, run `hearsay force-leave m2`"
+    );
+    world.command(0, |g, now| g.force_leave(now, "m2")).unwrap();
+    assert!(world.locks(0, secs(15)));
 }
 
 #[test]

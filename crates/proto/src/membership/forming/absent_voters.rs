@@ -12,11 +12,11 @@ use hearsay_locks::types::{LockRule, Presence, VOTERS_MAX};
 use super::{Action, Context, Forming, View};
 use crate::shared::member::{Claim, Liveness, MemberId};
 use crate::shared::roster::Roster;
-use crate::shared::wire::{Message, ProcessRecord, QuorumReport, VoterRecord};
+use crate::shared::wire::{Message, ProcessRecord, VoterRecord};
 use crate::time::Mono;
 
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
-/// A QUORUM_REPORT reads the whole member table, so a large cluster polls less often.
+/// Every member may poll, so a large cluster polls less often.
 const POLL_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(5);
 /// Number of random peers that each poll asks.
 const POLL_FANOUT: usize = 4;
@@ -41,6 +41,12 @@ impl AbsentVoters {
             self.kept.insert(id);
         }
         is_voter
+    }
+
+    /// A removal is not kept, because it applies only to the voters that the operator saw.
+    fn keep_until_term_arrives(&mut self, voter: &VoterRecord) {
+        self.early.truncate(EARLY_RECORDS_MAX - 1);
+        self.early.push_front(VoterRecord { is_removed: false, ..voter.clone() });
     }
 
     fn postpone_poll(&mut self, cx: &Context<'_>) {
@@ -86,9 +92,7 @@ impl Forming {
             return;
         }
         for to in cx.view.roster.pick_live(cx.rng, POLL_FANOUT) {
-            // Members of 37a6c6ef answer only QUORUM_POLL.
-            let for_older = Message::QuorumPoll { asked: cx.now.mono.0, forced: None };
-            let polls = absent.iter().map(|&id| Message::VoterPoll { id }).chain([for_older]);
+            let polls = absent.iter().map(|&id| Message::VoterPoll { id });
             cx.actions.extend(polls.map(|message| Action::Send { to, message }));
         }
     }
@@ -125,21 +129,36 @@ impl Forming {
         }
     }
 
-    /// Adopts what a peer knows about a voter: its exit, or else its last address, at which this member can find
-    /// evidence itself.
+    /// Handles what a peer knows about a voter of the current term or of a saved one.
     pub fn handle_voter_record(&mut self, cx: &mut Context<'_>, voter: &VoterRecord) {
-        let id = voter.id;
+        self.handle_earlier_voter(cx, voter);
+        if !is_voter(cx.locks, voter.id) {
+            return self.absent.keep_until_term_arrives(voter);
+        }
+        if voter.is_removed {
+            self.remove_voter(cx, voter.id);
+        }
+        if absent_voters(&cx.view, cx.locks).any(|absent| absent == voter.id) {
+            self.adopt_absent_voter(cx, voter);
+        }
+    }
+
+    /// Passes a peer's record to the waits after a restart (`L31`, `L33`).
+    fn handle_earlier_voter(&mut self, cx: &Context<'_>, voter: &VoterRecord) {
         self.saved_term.handle_record(voter);
-        if voter.is_removed && is_voter(cx.locks, id) {
-            self.remove_voter(cx, id);
+        if let Some(record) = &voter.record
+            && self.last_voters.contains(voter.id)
+        {
+            self.saved_term.add_record(voter.id, record);
         }
-        if !is_voter(cx.locks, id) {
-            self.absent.early.truncate(EARLY_RECORDS_MAX - 1);
-            return self.absent.early.push_front(VoterRecord { is_removed: false, ..voter.clone() });
+        if voter.is_removed {
+            self.give_up_last_voter(cx, voter.id);
         }
-        if !absent_voters(&cx.view, cx.locks).any(|absent| absent == id) {
-            return;
-        }
+    }
+
+    /// Adopts a voter's exit, and its last address, at which this member can find evidence itself.
+    fn adopt_absent_voter(&mut self, cx: &mut Context<'_>, voter: &VoterRecord) {
+        let id = voter.id;
         self.absent.postpone_poll(cx);
         self.absent.kept.insert(id);
         if voter.has_exited {
@@ -152,27 +171,13 @@ impl Forming {
         }
     }
 
-    /// Reads the records of the voters from a QUORUM_REPORT, for peers that send no VOTER_RECORD.
-    pub(super) fn learn_absent_voters(&mut self, cx: &mut Context<'_>, report: &QuorumReport) {
-        let has_given_up_term = report.can_bootstrap && report.term.as_ref() == cx.locks.term();
-        for lost in report.lost.iter().filter(|lost| lost.has_exited || lost.record.is_some()) {
-            // The peer has met this voter, so it has not given the term up out of ignorance.
-            let counts_as_exited = lost.has_exited || lost.is_voter && has_given_up_term;
-            let (has_exited, id, record) = (lost.has_exited, lost.id, lost.record.clone());
-            self.handle_voter_record(
-                cx,
-                &VoterRecord { has_exited, counts_as_exited, is_removed: false, id, record },
-            );
-        }
-    }
-
     /// Makes all members count the voters called `name` as exited, where the member table does not list them.
     /// Returns false if there is none.
     pub fn give_up_voter(&mut self, cx: &mut Context<'_>, name: &str) -> bool {
         let roster = cx.view.roster;
         let is_running = roster.by_name(name).is_some_and(|member| member.liveness.is_live());
         let absent = cx.locks.known_voters().filter(|id| !is_running && !cx.view.is_known(*id));
-        let mut ids = Vec::from_iter(absent.chain(self.awaited_saved_voters(&cx.view, cx.locks)));
+        let mut ids = Vec::from_iter(absent.chain(self.awaited_earlier_voters(&cx.view, cx.locks)));
         ids.retain(|id| self.record_of(*id).is_some_and(|record| &*record.name == name));
         for &id in &ids {
             let voter =

@@ -228,6 +228,7 @@ impl Forming {
             missing_voters_heard_at: self.missing_voters_heard_at(&view, cx.locks),
             vacancy,
             joining_members,
+            resumption: self.check_resumption(cx),
         }
     }
 
@@ -268,6 +269,9 @@ impl Forming {
         self.with_exits(cx, |exits, cx| exits.handle_ports_closed(cx, check.at));
         if !check.is_tcp_enough && trusts_refusal(&cx.view, check.at) {
             self.saved_term.handle_ports_closed(check.at);
+        }
+        if cx.view.config.locks.lacks(LockRule::PortsProveNothing) {
+            self.trust_closed_ports(cx, check.at);
         }
         if !check.is_tcp_enough && self.ports.handle_refused(check) {
             self.run_lock_timers(cx);

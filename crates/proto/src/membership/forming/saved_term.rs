@@ -94,7 +94,7 @@ impl SavedTermWait {
     }
 
     /// Keeps the first record of a process that has an IP address.
-    fn add_record(&mut self, id: MemberId, record: &ProcessRecord) {
+    pub fn add_record(&mut self, id: MemberId, record: &ProcessRecord) {
         let lacks_ip = |record: &ProcessRecord| record.address.ip().is_unspecified();
         if self.records.get(&id).is_none_or(|known| lacks_ip(known) && !lacks_ip(record)) {
             self.records.insert(id, record.clone());
@@ -104,6 +104,10 @@ impl SavedTermWait {
 
     pub fn record_of(&self, id: MemberId) -> Option<ProcessRecord> {
         self.records.get(&id).cloned()
+    }
+
+    pub fn newest(&self) -> Option<&VotedTerms> {
+        self.newest.as_ref()
     }
 
     fn adopt(&mut self, terms: &VotedTerms) {
@@ -192,7 +196,7 @@ fn pick_neighbor(roster: &Roster, ip: IpAddr, check: usize) -> Option<MemberId> 
 
 impl Forming {
     /// The saved voters that keep this member from bootstrapping a group, because they may still be granting locks.
-    pub fn awaited_saved_voters(&self, view: &View<'_>, locks: &Locks) -> Vec<MemberId> {
+    pub(super) fn awaited_saved_voters(&self, view: &View<'_>, locks: &Locks) -> Vec<MemberId> {
         let saved = &self.saved_term;
         let is_newer = |terms: &&VotedTerms| locks.term().is_none_or(|term| term.base < terms.rank().0);
         let Some(terms) = saved.newest.as_ref().filter(is_newer) else { return Vec::new() };
@@ -207,6 +211,15 @@ impl Forming {
             && !view.config.locks.lacks(LockRule::UnknownVoters)
             && !view.config.locks.lacks(LockRule::SavedVoters);
         if waits { missing } else { Vec::new() }
+    }
+
+    /// The earlier voters that locks wait for: those that may be running, and with manual bootstrap those whose
+    /// directories have not returned.
+    pub fn awaited_earlier_voters(&self, view: &View<'_>, locks: &Locks) -> BTreeSet<MemberId> {
+        self.awaited_saved_voters(view, locks)
+            .into_iter()
+            .chain(self.missing_directories(view, locks))
+            .collect()
     }
 
     /// Whether a bootstrap must wait for saved voters. If so, looks for evidence of their exits.

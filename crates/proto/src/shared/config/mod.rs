@@ -321,8 +321,9 @@ options! {
         /// then hold the same lock. A member that reaches no peer waits a minute longer. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
         /// With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
-        /// only `cluster.bootstrapLocks()` does, which rules out a split brain
-        /// (docs/production/quorum.md#bootstrap-manually). Set the same on all members.
+        /// an operator does, which rules out a split brain (docs/production/quorum.md#bootstrap-manually). With
+        /// `storage` that is needed only once: after a restart of all members, locks resume when the directories of
+        /// the last voters are back. Set the same on all members.
         pub bootstrap: Bootstrap = Bootstrap::Auto => "locks.bootstrap",
         /// With `false`, this member uses locks but becomes a voter only while no other member can
         /// (docs/production/quorum.md#members-that-do-not-vote). Use it for scripts and short-lived machines.

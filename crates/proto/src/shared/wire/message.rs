@@ -13,7 +13,7 @@ use super::coverage::{COVERED_ROWS_MAX, CoverageRows};
 use super::event_loop::LoopStatus;
 use super::forms::{Padded, Zeros, name_is_valid};
 use super::gap::GapReport;
-use super::recovery::{ForcedTerm, QuorumReport, SavedTerm, VoterRecord};
+use super::recovery::{Directories, ForcedTerm, QuorumReport, SavedTerm, VoterRecord};
 use crate::shared::entry::{Entry, Version};
 use crate::shared::history::Births;
 use crate::shared::member::{Claim, Member, MemberId};
@@ -697,6 +697,8 @@ messages! {
         101 "voter_record" VoterRecord(voter: VoterRecord),
         /// Precedes the answer to a member that searches for a group of voters after a restart (`L31`).
         102 "saved_term" SavedTerm(report: Box<SavedTerm>),
+        /// With manual bootstrap, reports which directories of the last voters have returned (`L33`).
+        103 "directories" Directories(report: Box<Directories>),
     }
 }
 

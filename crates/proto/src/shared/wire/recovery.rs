@@ -1,4 +1,4 @@
-//! The contents of the messages about missing voters (`L24`, `L30`, `L31`).
+//! The contents of the messages about missing voters (`L24`, `L30`, `L31`, `L33`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,6 +16,9 @@ pub const LOST_PROCESSES_MAX: usize = 32;
 pub const SAVED_EXITS_MAX: usize = 24;
 /// The voters of a term and of the next one.
 pub const SAVED_VOTERS_MAX: usize = 2 * VOTERS_MAX;
+
+/// Maximum number of voters in one DIRECTORIES. It exceeds those of a term and of one proposal from each of them.
+pub const LAST_VOTERS_MAX: usize = VOTERS_MAX * (1 + VOTERS_MAX) + 1;
 
 /// What one member knows about the quorum.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -81,6 +84,30 @@ pub struct SavedTerm {
     pub left: Vec<MemberId>,
 }
 
+/// Whose storage directories must return before locks resume with manual bootstrap, and which have.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Directories {
+    /// The receiver should answer with its own report.
+    pub is_request: bool,
+    /// The send time of the receiver's bootstrap request that this report answers; otherwise 0.
+    pub asked: u64,
+    /// The first token of the newest decided term.
+    pub base: u64,
+    pub voters: Vec<LastVoter>,
+}
+
+/// A voter of the newest term, or of a proposal for a later one.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct LastVoter {
+    /// An operator has given it up.
+    pub is_given_up: bool,
+    pub id: MemberId,
+    /// A decided term with a higher first token makes this voter obsolete.
+    pub needed_until: u64,
+    /// The member that has this voter's directory, or is this voter.
+    pub holder: Option<MemberId>,
+}
+
 /// A term that an operator has forced.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ForcedTerm {
@@ -109,5 +136,7 @@ layout! {
         exited: Vec<MemberId> as U8<SAVED_EXITS_MAX>,
         left: Vec<MemberId> as U8<SAVED_VOTERS_MAX>,
     };
+    struct Directories { (is_request), asked: u64, base: u64, voters: Vec<LastVoter> as U8<LAST_VOTERS_MAX> };
+    struct LastVoter { (is_given_up), id: MemberId, needed_until: u64, holder: Option<MemberId> as Maybe };
     struct ForcedTerm { term: Term, view: u64 };
 }

@@ -22,6 +22,7 @@ impl Forming {
         if cx.view.roster.is_live(id) {
             self.saved_term.share_again();
         }
+        self.last_voters.record_news();
         self.with_exits(cx, |exits, cx| exits.handle_member(id, cx.roster));
     }
 
@@ -86,6 +87,7 @@ impl Forming {
             ExitAction::GiveUp(id) => {
                 cx.locks.remove_by_operator(cx.at(), id);
                 self.record_removal(id);
+                self.give_up_last_voter(cx, id);
             }
             ExitAction::Contest { address, new_id } => self.contest_address(cx, address, new_id),
             ExitAction::Displaced(id) => {

@@ -263,6 +263,12 @@ fn messages() -> Vec<Message> {
             exited: vec![id],
             left: vec![id],
         })),
+        Message::Directories(Box::new(Directories {
+            is_request: true,
+            asked: 2,
+            base: 3,
+            voters: vec![LastVoter { is_given_up: false, id, needed_until: 4, holder: Some(MemberId(5)) }],
+        })),
         Message::GapPoll,
         Message::GapReport(Box::new(GapReport {
             is_stale: true,

@@ -1,0 +1,121 @@
+//! Explains to the user which voters from before a restart locks wait for (`L31`, `L33`), and what to do.
+
+use std::sync::Arc;
+
+use super::problems::RECOVERY_ADVICE;
+use crate::gossip::Gossip;
+use crate::shared::member::MemberId;
+
+/// Why a member cannot bootstrap a group of voters after a restart.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct EarlierVotersWait {
+    /// Whether `locks.bootstrap` is `'manual'`, so that locks need the storage directories of the voters.
+    pub is_manual: bool,
+    /// Sorted by name. Never empty.
+    pub voters: Vec<EarlierVoter>,
+    /// What else the bootstrap lacks, as text for the user.
+    missing_members: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct EarlierVoter {
+    /// `None` if this member has no record of the voter.
+    pub name: Option<Arc<str>>,
+    /// The name, and what tells the voter from a later process with that name.
+    label: String,
+}
+
+impl EarlierVotersWait {
+    /// Describes the wait for some of its voters.
+    pub fn describe(&self, voters: &[EarlierVoter]) -> String {
+        let awaited = if self.is_manual {
+            "the storage directories of the last voters"
+        } else {
+            "the earlier voters, which may be running behind a partition"
+        };
+        let labels = Vec::from_iter(voters.iter().map(|voter| voter.label.as_str())).join(", ");
+        let text = format!("after a restart, locks wait for {awaited}: {labels}");
+        match &self.missing_members {
+            Some(other_cause) => format!("{text}; {other_cause}"),
+            None => text,
+        }
+    }
+
+    /// Whether `forceLeave` for each voter ends the wait. Otherwise only a recovery does.
+    pub fn is_force_leave_enough(&self) -> bool {
+        self.missing_members.is_none() && self.voters.iter().all(|voter| voter.name.is_some())
+    }
+
+    pub(super) fn advice(&self) -> String {
+        if !self.is_force_leave_enough() {
+            return RECOVERY_ADVICE.to_owned();
+        }
+        let names = self.voters.iter().filter_map(|voter| voter.name.as_deref());
+        let mut commands =
+            Vec::from_iter(names.map(|name| format!("hearsay force-leave {}", quote_for_shell(name))));
+        commands.dedup();
+        format!(
+            "start or reconnect them first; if you have confirmed that they have stopped permanently, run `{}`",
+            commands.join("; ")
+        )
+    }
+}
+
+/// Quotes a member's name as the last argument of a command.
+fn quote_for_shell(name: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.:@%+=,/-".contains(c);
+    let quoted = format!("'{}'", name.replace('\'', "'\\''"));
+    if name.starts_with('-') {
+        format!("-- {quoted}")
+    } else if name.chars().all(is_plain) {
+        name.to_owned()
+    } else {
+        quoted
+    }
+}
+
+impl Gossip {
+    /// The wait for the voters from before a restart, if that is what keeps this member from having a group.
+    pub(in crate::gossip) fn earlier_voters_wait(&self) -> Option<EarlierVotersWait> {
+        let is_manual = self.config.locks.is_bootstrap_manual;
+        let awaited = self.with_view(|view| self.forming.awaited_earlier_voters(view, &self.locking.locks));
+        if awaited.is_empty() || !self.locking.locks.lacks_group() {
+            return None;
+        }
+        // A member that knows a term needs no seeds (`L17`).
+        let missing_members =
+            if self.locks_term().is_none() { self.describe_missing_members() } else { None };
+        // With automatic bootstrap, the wait often ends once more members have arrived.
+        if missing_members.is_some() && !is_manual {
+            return None;
+        }
+        let mut voters = Vec::from_iter(awaited.into_iter().map(|id| self.describe_earlier_voter(id)));
+        voters.sort();
+        Some(EarlierVotersWait { is_manual, voters, missing_members })
+    }
+
+    fn describe_earlier_voter(&self, id: MemberId) -> EarlierVoter {
+        let Some(record) = self.forming.record_of(id) else {
+            return EarlierVoter { name: None, label: "one that this member has no record of".to_owned() };
+        };
+        let label = if !self.has_namesake(id, &record.name) {
+            record.name.to_string()
+        } else if record.address.ip().is_unspecified() {
+            format!("{} (an earlier process)", record.name)
+        } else {
+            format!("{} (an earlier process at {})", record.name, record.address)
+        };
+        EarlierVoter { name: Some(record.name), label }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_one_argument_in_a_shell() {
+        let quoted = ["web-1", "web 1; id", "it's", "-f"].map(quote_for_shell);
+        assert_eq!(quoted, ["web-1", "'web 1; id'", r"'it'\''s'", "-- '-f'"]);
+    }
+}

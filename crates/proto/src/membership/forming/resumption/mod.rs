@@ -1,0 +1,160 @@
+//! With manual bootstrap, locks resume once the storage directory of every last voter has returned (`L33`). Any later
+//! term would be in one of those directories. Addresses, closed ports and timeouts prove nothing here.
+//!
+//! Members without a group gossip this table, so that each of them can name the missing voters.
+
+mod steps;
+
+use std::collections::BTreeMap;
+
+use hearsay_locks::Resumption;
+use hearsay_locks::types::{Time, VotedTerms};
+
+use crate::shared::member::MemberId;
+use crate::shared::roster::Roster;
+use crate::shared::wire::{Directories, LAST_VOTERS_MAX, LastVoter};
+use crate::time::Mono;
+
+/// The voters of the newest known term and of the proposals for later ones, and the members that have their directories.
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone))]
+pub(super) struct LastVoters {
+    /// The first token of the newest decided term. Tokens only increase, also across groups.
+    base: u64,
+    voters: BTreeMap<MemberId, Entry>,
+    polled_at: Mono,
+    /// The number of polls since the table or the live members last changed.
+    quiet_polls: u32,
+}
+
+/// See [`LastVoter`].
+#[derive(Clone, Copy, Default)]
+struct Entry {
+    needed_until: u64,
+    is_given_up: bool,
+    holder: Option<MemberId>,
+    /// The send time of this member's last bootstrap request that the holder has answered with a report.
+    confirmed_for: Time,
+}
+
+impl Entry {
+    fn live_holder(&self, roster: &Roster) -> Option<MemberId> {
+        self.holder.filter(|id| roster.is_live(*id))
+    }
+
+    fn is_missing(&self, roster: &Roster) -> bool {
+        !self.is_given_up && self.live_holder(roster).is_none()
+    }
+}
+
+impl LastVoters {
+    /// Restores the highest rate of polls.
+    pub fn record_news(&mut self) {
+        self.quiet_polls = 0;
+    }
+
+    pub fn contains(&self, id: MemberId) -> bool {
+        self.voters.contains_key(&id)
+    }
+
+    pub fn add_terms(&mut self, terms: &VotedTerms) {
+        self.add_decided(terms.current.base);
+        for id in &terms.current.voters {
+            self.add_voter(*id, terms.current.base);
+        }
+        // A proposal may have been decided, until another term takes its tokens.
+        if let Some((_, proposal)) = &terms.accepted {
+            for id in &proposal.voters {
+                self.add_voter(*id, proposal.base.saturating_sub(1));
+            }
+        }
+    }
+
+    fn add_decided(&mut self, base: u64) {
+        if base > self.base {
+            self.base = base;
+            self.voters.retain(|_, entry| entry.needed_until >= base);
+            self.record_news();
+        }
+    }
+
+    /// A full table drops further voters, and [`LastVoters::are_all_back`] then stays false.
+    fn add_voter(&mut self, id: MemberId, needed_until: u64) {
+        if let Some(entry) = self.voters.get_mut(&id) {
+            entry.needed_until = entry.needed_until.max(needed_until);
+        } else if needed_until >= self.base && self.voters.len() < LAST_VOTERS_MAX {
+            self.voters.insert(id, Entry { needed_until, ..Entry::default() });
+            self.record_news();
+        }
+    }
+
+    /// Records that the live member `holder` has the directory of `id`, unless another live member does.
+    fn add_holder(&mut self, id: MemberId, holder: MemberId, roster: &Roster) {
+        let Some(entry) = self.voters.get_mut(&id) else { return };
+        if entry.live_holder(roster).is_none() && roster.is_live(holder) {
+            (entry.holder, entry.confirmed_for) = (Some(holder), 0);
+            self.record_news();
+        }
+    }
+
+    fn give_up(&mut self, id: MemberId) {
+        if let Some(entry) = self.voters.get_mut(&id).filter(|entry| !entry.is_given_up) {
+            entry.is_given_up = true;
+            self.record_news();
+        }
+    }
+
+    fn merge(&mut self, from: MemberId, report: &Directories, roster: &Roster) {
+        self.add_decided(report.base);
+        for voter in &report.voters {
+            self.add_voter(voter.id, voter.needed_until);
+            if voter.is_given_up {
+                self.give_up(voter.id);
+            }
+            if let Some(holder) = voter.holder {
+                self.add_holder(voter.id, holder, roster);
+            }
+            // Only the holder's own word counts as proof.
+            if voter.holder == Some(from)
+                && let Some(entry) = self.voters.get_mut(&voter.id).filter(|entry| entry.holder == Some(from))
+            {
+                entry.confirmed_for = entry.confirmed_for.max(report.asked);
+            }
+        }
+    }
+
+    fn report(&self, is_request: bool, asked: Time) -> Directories {
+        let voter = |(&id, entry): (&MemberId, &Entry)| {
+            let Entry { needed_until, is_given_up, holder, .. } = *entry;
+            LastVoter { is_given_up, id, needed_until, holder }
+        };
+        Directories { is_request, asked, base: self.base, voters: self.voters.iter().map(voter).collect() }
+    }
+
+    fn missing(&self, roster: &Roster) -> Vec<MemberId> {
+        self.voters.iter().filter(|(_, entry)| entry.is_missing(roster)).map(|(id, _)| *id).collect()
+    }
+
+    fn are_all_back(&self, roster: &Roster) -> bool {
+        (1..LAST_VOTERS_MAX).contains(&self.voters.len())
+            && self.voters.values().all(|entry| !entry.is_missing(roster))
+    }
+
+    /// What the locks need to start the next group on this member. The group must begin in one of the directories,
+    /// so that it is found if they all return again.
+    fn resumption(&self, has_storage: bool, roster: &Roster) -> Option<Resumption> {
+        let me = roster.my_id();
+        let awaited = || self.voters.values().filter(|entry| !entry.is_given_up);
+        let holds_directory = has_storage && awaited().any(|entry| entry.holder == Some(me));
+        let are_all_given_up = awaited().next().is_none();
+        if !self.are_all_back(roster) || !holds_directory && !are_all_given_up {
+            return None;
+        }
+        let holders = awaited().filter_map(|entry| Some((entry.holder?, entry.confirmed_for)));
+        let needed_until = self.voters.values().map(|entry| entry.needed_until).max()?;
+        Some(Resumption {
+            holders: holders.filter(|(id, _)| *id != me).collect(),
+            base_max: needed_until.saturating_add(1),
+        })
+    }
+}

@@ -1,0 +1,166 @@
+//! Feeds [`LastVoters`](super::LastVoters), and exchanges it with peers.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use hearsay_base::Backoff;
+use hearsay_locks::types::{LockRule, Time};
+use hearsay_locks::{Locks, Resumption};
+
+use crate::membership::forming::{Action, Context, Forming, View};
+use crate::shared::member::MemberId;
+use crate::shared::output::SeedCheck;
+use crate::shared::wire::{Directories, Message};
+use crate::time::Mono;
+
+/// The interval between polls. It grows to 8 s while nothing changes.
+const POLL_INTERVAL: Backoff = Backoff::with_doublings(Duration::from_millis(250), 5);
+/// Number of random peers that each poll asks.
+const POLL_FANOUT: usize = 3;
+
+/// A member with automatic bootstrap takes no part, because it may have started a group on weaker evidence.
+fn needs_directories(view: &View<'_>, locks: &Locks) -> bool {
+    view.config.locks.is_bootstrap_manual && locks.lacks_group()
+}
+
+impl Forming {
+    /// Whether this member knows the last voters of a cluster in which some member has a directory.
+    fn knows_last_voters(&self, locks: &Locks) -> bool {
+        let knows_term = locks.term().is_some() || self.saved_term.newest().is_some();
+        locks.has_storage() && knows_term || !self.last_voters.voters.is_empty()
+    }
+
+    /// Adds this member's own terms and directory to the table.
+    fn refresh_last_voters(&mut self, cx: &Context<'_>) {
+        if !self.knows_last_voters(cx.locks) {
+            return;
+        }
+        let (own, saved) = (cx.locks.voted_terms(), cx.locks.saved_instances());
+        let saved_terms = saved.iter().filter_map(|instance| instance.terms.as_ref());
+        for terms in saved_terms.chain(&own).chain(self.saved_term.newest()) {
+            self.last_voters.add_terms(terms);
+        }
+        let me = cx.view.roster.my_id();
+        for id in saved.iter().map(|instance| instance.vote.id).chain([me]) {
+            self.last_voters.add_holder(id, me, cx.view.roster);
+        }
+    }
+
+    /// The last voters whose directories locks wait for.
+    pub(in crate::membership::forming) fn missing_directories(
+        &self,
+        view: &View<'_>,
+        locks: &Locks,
+    ) -> Vec<MemberId> {
+        if needs_directories(view, locks) { self.last_voters.missing(view.roster) } else { Vec::new() }
+    }
+
+    /// Whether locks resume without an operator as soon as the members agree.
+    pub fn are_directories_back(&self, view: &View<'_>, locks: &Locks) -> bool {
+        needs_directories(view, locks) && self.last_voters.are_all_back(view.roster)
+    }
+
+    /// See [`Resumption`].
+    pub(in crate::membership::forming) fn check_resumption(
+        &mut self,
+        cx: &Context<'_>,
+    ) -> Option<Resumption> {
+        if !needs_directories(&cx.view, cx.locks) || cx.view.is_leaving {
+            return None;
+        }
+        self.refresh_last_voters(cx);
+        self.last_voters.resumption(cx.locks.has_storage(), cx.view.roster)
+    }
+
+    /// Records that an operator has given up the process `id`, unless this member still reaches it.
+    pub(in crate::membership::forming) fn give_up_last_voter(&mut self, cx: &Context<'_>, id: MemberId) {
+        if cx.view.config.locks.is_bootstrap_manual && !cx.view.roster.is_live(id) {
+            self.refresh_last_voters(cx);
+            self.last_voters.give_up(id);
+            self.saved_term.record_exits(&[id]);
+        }
+    }
+
+    pub(in crate::membership::forming) fn directories_deadline(
+        &self,
+        view: &View<'_>,
+        locks: &Locks,
+    ) -> Mono {
+        if !needs_directories(view, locks) || !self.knows_last_voters(locks) {
+            return Mono::FAR;
+        }
+        self.last_voters.polled_at + POLL_INTERVAL.delay(self.last_voters.quiet_polls)
+    }
+
+    pub(in crate::membership::forming) fn poll_for_directories(&mut self, cx: &mut Context<'_>) {
+        self.last_voters.polled_at = cx.now.mono;
+        self.last_voters.quiet_polls = self.last_voters.quiet_polls.saturating_add(1);
+        self.try_weak_evidence(cx);
+        if self.check_resumption(cx).is_some() {
+            // Seeds that turn out to be stopped do not count, which may give this member its majority.
+            cx.locks.request_seed_check(cx.at());
+        }
+        self.update_locks(cx);
+        let mut unnamed = self.last_voters.missing(cx.view.roster);
+        unnamed.retain(|id| self.record_of(*id).is_none());
+        for to in cx.view.roster.pick_live(cx.rng, POLL_FANOUT) {
+            self.report_directories(cx, to, true, 0);
+            cx.actions
+                .extend(unnamed.iter().map(|&id| Action::Send { to, message: Message::VoterPoll { id } }));
+        }
+    }
+
+    /// Sends the table to a peer. See [`Directories`] for `is_request` and `asked`.
+    pub(in crate::membership::forming) fn report_directories(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: MemberId,
+        is_request: bool,
+        asked: Time,
+    ) {
+        if needs_directories(&cx.view, cx.locks) && self.knows_last_voters(cx.locks) {
+            self.refresh_last_voters(cx);
+            let report = Box::new(self.last_voters.report(is_request, asked));
+            cx.actions.push(Action::Send { to, message: Message::Directories(report) });
+        }
+    }
+
+    pub fn handle_directories(&mut self, cx: &mut Context<'_>, from: MemberId, report: &Directories) {
+        if !cx.view.config.locks.is_bootstrap_manual || !cx.locks.lacks_group_at(cx.at()) {
+            return;
+        }
+        self.last_voters.merge(from, report, cx.view.roster);
+        let given_up = report.voters.iter().filter(|voter| voter.is_given_up);
+        self.saved_term.record_exits(&Vec::from_iter(given_up.map(|voter| voter.id)));
+        self.update_locks(cx);
+        if report.is_request {
+            self.report_directories(cx, from, false, 0);
+        }
+    }
+
+    /// Only in experiments that disable a rule: lets addresses and closed ports stand in for directories.
+    fn try_weak_evidence(&mut self, cx: &mut Context<'_>) {
+        let (config, me) = (&cx.view.config.locks, cx.view.roster.me().address());
+        for id in self.last_voters.missing(cx.view.roster) {
+            let Some(at) = self.record_of(id).map(|record| record.address) else { continue };
+            if config.lacks(LockRule::AddressesProveNothing)
+                && (at == me || self.exits.has_live_member_at(at))
+            {
+                self.give_up_last_voter(cx, id);
+            }
+            if config.lacks(LockRule::PortsProveNothing) {
+                let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
+                cx.actions.push(Action::CheckPorts(check));
+            }
+        }
+    }
+
+    /// Only in experiments that disable a rule: handles a check of [`Forming::try_weak_evidence`].
+    pub(in crate::membership::forming) fn trust_closed_ports(&mut self, cx: &Context<'_>, at: SocketAddr) {
+        for id in self.missing_directories(&cx.view, cx.locks) {
+            if self.record_of(id).is_some_and(|record| record.address == at) {
+                self.give_up_last_voter(cx, id);
+            }
+        }
+    }
+}
