@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  PREVIOUS_RELEASE: 37a6c6efde5316123d9fefeeff6bebbd7dc5ec6e
+  PREVIOUS_RELEASE: 939345cd0908742cd376611013b5dca5b0cd733c
 
 jobs:
   advisories:
