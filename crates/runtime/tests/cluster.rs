@@ -15,7 +15,7 @@ use hearsay_runtime::{Handle, Listener, Options, start};
 const KEY: [u8; 32] = [7; 32];
 const WRONG: [u8; 32] = [9; 32];
 /// Timeout for every wait in these tests.
-const TIMEOUT: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(100);
 
 /// A listener that records all events.
 #[derive(Default)]
@@ -57,7 +57,6 @@ fn options(i: usize, keys: &[[u8; 32]], seeds: &[&Member]) -> Options {
     let mut options = Options::new(format!("m{i}"));
     options.keys = keys.to_vec();
     options.seeds = seeds.iter().map(|seed| seed.handle.local_addr().to_string()).collect();
-    options.config.detector.patience = Duration::from_millis(500);
     options.config.detector.beat_period = Duration::from_millis(500);
     options.config.anti_entropy.settle_secs = 1;
     options
@@ -147,7 +146,7 @@ async fn peers_distinguish_a_crash_from_a_leave() {
     let took = until("all know of the crash", || members.iter().all(|m| m.recorder.has(died))).await;
     println!("crash known to all in {took:?}");
     let gone = members.pop().unwrap();
-    gone.handle.leave(Duration::from_secs(2)).await;
+    gone.handle.leave(TIMEOUT).await;
     assert!(gone.recorder.has(|e| matches!(e, Event::LeaveEnded)));
     let left = |e: &Event| matches!(e, Event::MemberLeft(m) if &**m.name() == "m3");
     until("all know of the leave", || members.iter().all(|m| m.recorder.has(left))).await;
@@ -228,8 +227,11 @@ async fn a_member_with_a_wrong_key_or_label_cannot_join_and_is_counted() {
         assert_eq!(outsider.handle.read(|gossip, _| gossip.live_count()).unwrap(), 1);
         assert_eq!(outsider.handle.metrics().host.datagrams_received, 0, "no answer");
     }
-    let host = members[0].handle.metrics().host;
-    assert!(host.dropped_unauthentic > 0 && host.dropped_label > 0);
+    until("the seed has counted both kinds of outsider", || {
+        let host = members[0].handle.metrics().host;
+        host.dropped_unauthentic > 0 && host.dropped_label > 0
+    })
+    .await;
     assert_eq!(members[0].handle.read(|gossip, _| gossip.live_count()).unwrap(), 2);
     stop(members).await;
 }

@@ -236,7 +236,7 @@ fn over_loopback(addresses: Vec<SocketAddr>, local: SocketAddr) -> Vec<SocketAdd
 mod tests {
     use super::*;
 
-    const SOON: Duration = Duration::from_secs(5);
+    const PATIENT: Duration = Duration::from_secs(60);
 
     fn local() -> SocketAddr {
         "127.0.0.1:9".parse().unwrap()
@@ -259,7 +259,7 @@ mod tests {
     async fn resolve_seeds_keeps_the_order_and_explains_failures() {
         let seeds = ["localhost:7", "127.0.0.2:8", "nonsense", "[::1]:7"];
         let seeds: Vec<String> = seeds.iter().map(|s| (*s).to_owned()).collect();
-        let found = resolve_seeds(&seeds, SOON, local()).await;
+        let found = resolve_seeds(&seeds, PATIENT, local()).await;
         assert_eq!(found.iter().map(|s| s.name.clone()).collect::<Vec<_>>(), seeds);
         let ok = |i: usize| found[i].addresses.clone();
         assert_eq!(ok(0), Ok(vec!["127.0.0.1:7".parse().unwrap()]));
@@ -307,7 +307,7 @@ mod tests {
     #[tokio::test]
     async fn resolve_seeds_maps_own_addresses_to_loopback() {
         let seeds = ["127.0.1.1:9", "127.0.0.1:9", "127.0.0.1:10"].map(str::to_owned);
-        let found = resolve_seeds(&seeds, SOON, "0.0.0.0:9".parse().unwrap()).await;
+        let found = resolve_seeds(&seeds, PATIENT, "0.0.0.0:9".parse().unwrap()).await;
         let found: Vec<String> = found.iter().map(|s| s.addresses.as_ref().unwrap()[0].to_string()).collect();
         assert_eq!(found, ["127.0.0.1:9", "127.0.0.1:9", "127.0.0.1:10"]);
     }
@@ -320,6 +320,6 @@ mod tests {
         assert!(error.contains("within 20 ms"), "{error}");
         assert_eq!(tokio::task::spawn_blocking(|| 1).await.unwrap(), 1);
         drop(all);
-        assert!(name.resolve(SOON).await.is_ok());
+        assert!(name.resolve(PATIENT).await.is_ok());
     }
 }

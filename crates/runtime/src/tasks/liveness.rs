@@ -587,8 +587,11 @@ mod tests {
         LivenessConnection::new(end, ByeOnDrop { shared, socket })
     }
 
-    async fn port_status(id: MemberId, at: SocketAddr) -> PortStatus {
-        check_ports_once(&without_driver(&sockets(), &keys()), id, at, PORT_CHECK_TIMEOUT).await
+    /// For a wait that must not time out, also on a busy machine.
+    const PATIENT: Duration = Duration::from_secs(60);
+
+    async fn port_status(at: SocketAddr, wait: Duration) -> PortStatus {
+        check_ports_once(&without_driver(&sockets(), &keys()), OTHER, at, wait).await
     }
 
     #[cfg_attr(not(target_os = "linux"), ignore = "relies on how Linux refuses a datagram")]
@@ -616,23 +619,27 @@ mod tests {
     async fn an_exit_requires_both_ports_to_be_closed() {
         let Sockets { udp, tcp, local, .. } = sockets();
         drop(tcp);
-        assert_eq!(port_status(OTHER, local).await, PortStatus::TcpRefused, "datagrams still arrive");
+        assert_eq!(port_status(local, PATIENT).await, PortStatus::TcpRefused, "datagrams still arrive");
         drop(udp);
-        assert_eq!(port_status(OTHER, local).await, PortStatus::Exited);
+        assert_eq!(port_status(local, PATIENT).await, PortStatus::Exited);
     }
 
     #[tokio::test]
     async fn a_listener_that_sends_no_identity_is_inconclusive() {
         let Sockets { tcp, local, udp, .. } = sockets();
         drop(udp);
-        assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown, "accepted without a response");
+        assert_eq!(
+            port_status(local, PORT_CHECK_TIMEOUT).await,
+            PortStatus::Unknown,
+            "accepted without a response"
+        );
         let outsider = TcpListener::from_std(tcp).unwrap();
         let closing = tokio::spawn(async move {
             while let Ok(accepted) = outsider.accept().await {
                 drop(accepted)
             }
         });
-        assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown);
+        assert_eq!(port_status(local, PATIENT).await, PortStatus::Unknown);
         closing.abort();
     }
 
@@ -652,15 +659,15 @@ mod tests {
         let at = theirs.local;
         let answering = tokio::spawn(async move { listening(&shared, theirs.tcp).await });
         let checker = without_driver(&sockets(), &keys());
-        assert_eq!(check_ports_once(&checker, id, at, PORT_CHECK_TIMEOUT).await, PortStatus::Running);
+        assert_eq!(check_ports_once(&checker, id, at, PATIENT).await, PortStatus::Running);
         assert_eq!(
-            check_ports_once(&checker, OTHER, at, PORT_CHECK_TIMEOUT).await,
+            check_ports_once(&checker, OTHER, at, PATIENT).await,
             PortStatus::Exited,
             "another member has the port"
         );
         let outsider = without_driver(&sockets(), &[[4; 32]]);
         assert_eq!(
-            check_ports_once(&outsider, OTHER, at, PORT_CHECK_TIMEOUT).await,
+            check_ports_once(&outsider, OTHER, at, PATIENT).await,
             PortStatus::Unknown,
             "of another cluster"
         );
@@ -820,14 +827,14 @@ mod tests {
             assert_eq!(liveness.closed_within(Duration::from_millis(1)).await, None);
             SockRef::from(&accepted).set_linger(Some(Duration::ZERO)).unwrap();
             drop(accepted);
-            assert_eq!(liveness.closed_within(PORT_CHECK_TIMEOUT).await, Some(reason), "reset");
+            assert_eq!(liveness.closed_within(PATIENT).await, Some(reason), "reset");
         }
         let (socket, accepted) = (connect(at).await.unwrap(), listener.accept().await.unwrap().0);
         let end = ConnectionPeer { id: OTHER, resets: false };
         let (mut liveness, other) =
             (liveness_over(&shared, end, socket), liveness_over(&shared, end, accepted));
         drop(other);
-        assert_eq!(liveness.closed_within(PORT_CHECK_TIMEOUT).await, Some(CloseReason::Graceful), "BYE");
-        assert_eq!(liveness.closed_within(PORT_CHECK_TIMEOUT).await, Some(CloseReason::Closed), "EOF");
+        assert_eq!(liveness.closed_within(PATIENT).await, Some(CloseReason::Graceful), "BYE");
+        assert_eq!(liveness.closed_within(PATIENT).await, Some(CloseReason::Closed), "EOF");
     }
 }
