@@ -89,7 +89,7 @@ export class Channel {
   /** Returns the topics of a packet for specific rooms, unless some server may need all packets. */
   #roomTopicsOf(message: AdapterMessage, hub: Hub, rooms: RoomTopics): string[] | undefined {
     if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return undefined
-    if (performance.now() - this.#memberJoinedAt < hub.roundTrips.timeoutMs(JOIN_GRACE_MS)) return undefined
+    if (performance.now() - this.#memberJoinedAt < hub.roundTrips.delayMs(JOIN_GRACE_MS)) return undefined
     const { adapter, servers } = this.#host
     // Servers that have been declared dead get these broadcasts after a partition, but only on their own topics.
     if (adapter.recovery !== undefined || servers.running.size === 0) return undefined
