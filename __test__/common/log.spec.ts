@@ -54,7 +54,8 @@ test('the log names a dead member, its accusers and their evidence', async (t) =
 
 test('the log names the accuser that saw a process exit', async (t) => {
   const lines: Line[] = []
-  const failureDetector = { lines: true }
+  // Silence must not raise the first suspicion.
+  const failureDetector = { lines: true, minStdDevMs: 5_000 }
   await using tc = await createTestCluster(4, () => ({ logger: collect(lines), failureDetector }))
   await until(() => tc.clusters.every((cluster) => nativeOf(cluster).connectedPeerCount() === 3))
   await tc.kill(3)

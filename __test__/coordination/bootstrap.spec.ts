@@ -11,7 +11,7 @@ import { freeAddress, freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
-import { settleVoters } from '../support/voters.js'
+import { settleVoters, untilAllVote } from '../support/voters.js'
 
 const wait = { timeoutMs: 60_000 }
 const problem = (cluster: Cluster, code: string) => cluster.health().problems.find((p) => p.code === code)
@@ -79,7 +79,7 @@ test('updates wait for the member that stopped last, and continue from its value
   t.like(error, { code: 'ERR_HEARSAY_NO_QUORUM', mayHaveRun: false })
   t.regex(error.message, /ordered StatefulSet, start the members in parallel/)
   t.false(a.health().healthy)
-  await start('c', a)
+  await untilAllVote([a, b, await start('c', a)])
   t.is(await order(b), 7)
 })
 

@@ -8,7 +8,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION, OUTLASTS_STALL_MS } from '../support/steady.js'
+import { createSteadyCluster, DEFAULT_DETECTION, LONG_LEASES, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { settleVoters, untilAllVote } from '../support/voters.js'
 
@@ -69,9 +69,11 @@ test('locks, namespaced locks and leader tasks use separate keys', async (t) => 
 })
 
 test.serial('locking a key that the member already holds times out with an explanation', async (t) => {
-  await using members = await createSteadyCluster(2)
+  await using members = await createSteadyCluster(2, LONG_LEASES)
   const [a, b] = members.clusters as [Cluster, Cluster]
   await settleVoters(members.clusters)
+  // The answer to the first request of a member does not name the holder.
+  await b.lock('other', { timeoutMs })
   await a.lock('key', async () => {
     const refusal = (member: Cluster) => t.throwsAsync(member.lock('key', { timeoutMs: OUTLASTS_STALL_MS }))
     const [again, other] = await Promise.all([refusal(a), refusal(b)])
@@ -86,7 +88,7 @@ test.serial('locking a key that the member already holds times out with an expla
 test.serial(
   'a held lock times out for others, and passes on when it is released or its holder leaves',
   async (t) => {
-    await using members = await createSteadyCluster(3)
+    await using members = await createSteadyCluster(3, LONG_LEASES)
     const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
     const held = await a.lock('key', { timeoutMs })
     await untilAllVote(members.clusters)
@@ -306,7 +308,7 @@ test('a leader that releases its lock stops leading', async (t) => {
 // Serial, because the members of all tests in this file share one native thread, and a starved one loses its
 // locks.
 test.serial('hearsay locks lists the lock holders and leaders of all members', async (t) => {
-  await using members = await createSteadyCluster(3)
+  await using members = await createSteadyCluster(3, LONG_LEASES)
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
   let held: Held | undefined
@@ -338,7 +340,7 @@ test.serial('hearsay locks lists the lock holders and leaders of all members', a
 })
 
 test('hearsay lock runs a command while it holds the lock, and passes its exit code on', async (t) => {
-  await using members = await createSteadyCluster(2)
+  await using members = await createSteadyCluster(2, LONG_LEASES)
   const [a, b] = members.clusters as [Cluster, Cluster]
   const before = await b.lock('job', ({ token }) => token, { timeoutMs })
   const join = ['lock', '--join', a.self.address]

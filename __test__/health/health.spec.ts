@@ -13,6 +13,9 @@ import { until } from '../support/until.js'
 
 const key = (fill: number): Buffer => Buffer.alloc(32, fill)
 
+/** No stall gets a member with these options suspected. */
+const LOCAL = { profile: 'local', failureDetector: { minStdDevMs: 5_000, patienceMs: 30_000 } } as const
+
 staggerTests()
 
 test('the manual documents exactly the existing problem codes', (t) => {
@@ -29,9 +32,7 @@ test('members become ready even if the seed list contains only ready members', a
   // A Kubernetes headless service lists a pod only after its readiness probe succeeds.
   const listed = new Map<string, string>()
   const pods = await Promise.all(
-    [0, 1, 2].map((i) =>
-      Cluster.start({ name: `pod-${i}`, profile: 'local', seeds: () => [...listed.values()] }),
-    ),
+    [0, 1, 2].map((i) => Cluster.start({ ...LOCAL, name: `pod-${i}`, seeds: () => [...listed.values()] })),
   )
   t.teardown(() => Promise.all(pods.map((pod) => pod.stop())))
   await until(() => {
@@ -47,7 +48,7 @@ test('members become ready even if the seed list contains only ready members', a
 
 test('a member rejected by a full cluster reports members-full, and so does its seed', async (t) => {
   const limits = { membersMax: 2 }
-  const start = (name: string, ...seeds: string[]) => Cluster.start({ name, profile: 'local', limits, seeds })
+  const start = (name: string, ...seeds: string[]) => Cluster.start({ ...LOCAL, name, limits, seeds })
   const first = await start('a')
   const second = await start('b', first.self.address)
   await second.ready({ members: 2, timeoutMs: 60_000 })
@@ -125,7 +126,7 @@ test('members warn while their profiles differ', async (t) => {
 
 test('members that share the wrong keys are unhealthy, and the rest of the cluster stays healthy', async (t) => {
   const start = (seeds: string[], of: number) =>
-    Cluster.start({ profile: 'local', seeds, keys: [key(of)], logger: {} })
+    Cluster.start({ ...LOCAL, seeds, keys: [key(of)], logger: {} })
   await using a = await start([], 1)
   await using b = await start([a.self.address], 1)
   await using c = await start([a.self.address], 1)

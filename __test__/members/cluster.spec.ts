@@ -339,15 +339,16 @@ test('binding a public address without keys logs one warning', async (t) => {
 })
 
 test.serial('heartbeats continue while the event loop is blocked', async (t) => {
-  const detector = { heartbeatIntervalMs: 100, patienceMs: 300, minStdDevMs: 10 }
+  // A silent member is suspected after 4 s, and declared dead 0.6 s later at most.
+  const detector = { heartbeatIntervalMs: 100, patienceMs: 300, minStdDevMs: 700 }
   await using tc = await createTestCluster(3, { failureDetector: detector })
   await until(() =>
     tc.clusters.every((cluster) =>
       cluster.members().every(({ name }) => name === cluster.self.name || (cluster.phi(name) ?? 0) > 0),
     ),
   )
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000)
-  await until(() => tc.clusters.every((cluster) => cluster.metrics().js.blockedMs > 2_000))
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 6_000)
+  await until(() => tc.clusters.every((cluster) => cluster.metrics().js.blockedMs > 5_000))
   for (const cluster of tc.clusters) {
     t.is(cluster.size, 3)
     t.is(cluster.metrics().detector.deaths, 0)

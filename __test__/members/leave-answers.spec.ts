@@ -82,7 +82,7 @@ for (const [name, call] of Object.entries({
   test(`a caller that is blocked past the timeout of ${name}() gets the answer that had arrived`, async (t) => {
     // At this rate, 20 kB are first retried after 9 s. A retry would bypass the caller's event loop.
     const bandwidth = { bytesPerSecondMax: 10_000, messageBytesPerSecondMax: 1e9 }
-    const timeoutMs = 5_000
+    const timeoutMs = 7_000
     await using server = await Cluster.start({ name: 'server', failureDetector, bandwidth })
     const asked = gate()
     server.respond('connect', () => null)

@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import test from 'ava'
 import { Cluster, type HearsayError } from '../../ts/index.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import { createSteadyCluster, LONG_LEASES } from '../support/steady.js'
 
 const increment = (n = 0) => n + 1
 const codeOf = (result: PromiseSettledResult<unknown>) =>
@@ -110,8 +110,7 @@ test('each function runs in the async context of its caller', async (t) => {
 })
 
 test.serial('updates of more keys than the concurrency limit all complete', async (t) => {
-  // This profile has the longest leases.
-  await using cluster = await createSteadyCluster(2, { profile: 'wan' })
+  await using cluster = await createSteadyCluster(2, LONG_LEASES)
   // A member updates at most 256 keys concurrently.
   const keys = Array.from({ length: 300 }, (_, i) => `k${i}`)
   // The timeout includes the wait behind all other updates.

@@ -18,6 +18,9 @@ export const OUTLASTS_STALL_MS = 6_000
 /** The profile's failure detector, for a steady cluster in which a member must be declared dead. */
 export const DEFAULT_DETECTION = { failureDetector: {} } as const
 
+/** For a lock that is held for seconds. The lock coordinator's own locks otherwise expire after a pause of about 2 s. */
+export const LONG_LEASES = { profile: 'wan' } as const
+
 const STEADY_OPTIONS: ClusterOptions = {
   // A silent member is suspected after 30 s, and declared dead 30 s later.
   failureDetector: { minStdDevMs: 5_000, patienceMs: 30_000 },

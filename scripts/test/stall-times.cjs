@@ -2,7 +2,7 @@
 // The schedule of the stalls that stalls.mjs causes.
 const { randomInt } = require('node:crypto')
 
-/** The longest stall exceeds the 2 s after which a cache clears itself, but expires no lease. */
+/** The longest stall exceeds the 2 s after which a cache clears itself. */
 exports.randomStallMs = () => randomInt(300, 2_200)
 
 /** How long a process runs between two stalls. */
