@@ -1,14 +1,16 @@
 //! The fetch queue: records that peers announced during anti-entropy, and that this member lacks (`S5`,
 //! `R4`).
 //!
-//! A window of a few hundred records is requested at a time, and it grows if peers respond quickly. An
-//! unanswered request is retried, and then moved to the back of the queue.
+//! A window of a few hundred records is requested at a time, and it grows if peers respond quickly. The
+//! stream to a far peer has a much larger window, because each window costs a round trip. An unanswered request
+//! is retried, and then moved to the back of the queue.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use hearsay_base::Backoff;
 
+use super::outgoing::QUEUED_RECORDS_MAX;
 use crate::shared::member::MemberId;
 use crate::shared::record::RumorId;
 use crate::tables::{Timed, remove_and_shrink};
@@ -26,6 +28,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const FAST_RESPONSE_TIME: Duration = Duration::from_millis(50);
 /// The maximum number of concurrent record requests, as a multiple of the initial number.
 const WINDOW_GROWTH_MAX: usize = 8;
+/// The window on a stream to a far peer: as many records as the peer queues. TCP paces the responses.
+pub(super) const FAR_STREAM_WINDOW: usize = QUEUED_RECORDS_MAX;
+/// A large window is refilled as soon as this many records have arrived, which keeps a long link busy.
+const REFILL_RECORDS: usize = 2_048;
 
 struct PendingFetch {
     peer: MemberId,
@@ -52,6 +58,8 @@ pub(super) struct FetchQueue {
     pending_min: usize,
     /// The current window: how many records may be requested concurrently.
     pending_max: usize,
+    /// The peers to which [`FAR_STREAM_WINDOW`] applies instead.
+    pub far_streams: BTreeSet<MemberId>,
     /// When records were last taken from the queue.
     refilled_at: Mono,
     progress: BTreeMap<MemberId, PeerProgress>,
@@ -82,6 +90,11 @@ impl FetchQueue {
         self.outstanding_by_peer.get(&peer).copied().unwrap_or(0)
     }
 
+    /// The number of records that are requested or queued.
+    pub fn len(&self) -> usize {
+        self.pending.len() + self.queued.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty() && self.queued.is_empty()
     }
@@ -93,6 +106,21 @@ impl FetchQueue {
             remove_and_shrink(&mut self.outstanding_by_peer, &peer);
             remove_and_shrink(&mut self.progress, &peer);
         }
+    }
+
+    /// A record is requested from `peer` only while fewer than this many requests are unanswered.
+    fn window(&self, peer: MemberId) -> usize {
+        if self.far_streams.contains(&peer) { FAR_STREAM_WINDOW } else { self.pending_max }
+    }
+
+    /// The window for the peer of the next queued record.
+    fn next_window(&self) -> usize {
+        if self.far_streams.is_empty() {
+            return self.pending_max;
+        }
+        let peer = self.queue.front().and_then(|(id, _)| self.queued.get(id));
+        // A record that has arrived while it was queued has no peer, and must not hold up the others.
+        peer.map_or(FAR_STREAM_WINDOW, |peer| self.window(*peer))
     }
 
     /// Whether the fetch queue is so long that anti-entropy should stop looking for more missing records.
@@ -138,7 +166,7 @@ impl FetchQueue {
         let mut requested = Vec::new();
         for &id in ids {
             if self.queue.is_empty()
-                && self.pending.len() < self.pending_max
+                && self.pending.len() < self.window(peer)
                 && !self.reassign_record(peer, id)
             {
                 self.update_outstanding_count(peer, true);
@@ -156,10 +184,12 @@ impl FetchQueue {
     }
 
     /// Takes queued records up to the limit on concurrent requests, and returns their IDs for the caller to
-    /// request. Waits until half of the limit is free, so that each request message carries many IDs.
+    /// request. Waits until half of the limit or [`REFILL_RECORDS`] are free, so that each request message
+    /// carries many IDs.
     pub fn refill_window(&mut self, now: Mono, wait: impl Fn(MemberId) -> Duration) -> WantsByMember {
         let mut wants = WantsByMember::new();
-        if self.pending.len() > self.pending_max / 2 {
+        let window = self.next_window();
+        if self.pending.len() + window.div_ceil(2).min(REFILL_RECORDS) > window {
             return wants;
         }
         if !self.queue.is_empty() {
@@ -168,7 +198,7 @@ impl FetchQueue {
             }
             self.refilled_at = now;
         }
-        while self.pending.len() < self.pending_max {
+        while self.pending.len() < self.next_window() {
             let Some((id, requeues)) = self.queue.pop_front() else { break };
             let Some(peer) = remove_and_shrink(&mut self.queued, &id) else { continue };
             self.pending.insert(
@@ -254,5 +284,6 @@ impl FetchQueue {
         self.queue.retain(|(id, _)| queued.contains_key(id));
         remove_and_shrink(&mut self.outstanding_by_peer, &peer);
         remove_and_shrink(&mut self.progress, &peer);
+        self.far_streams.remove(&peer);
     }
 }

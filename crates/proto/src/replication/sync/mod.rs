@@ -623,13 +623,15 @@ impl Sync {
         self.start_due_session(now, replicas, rng);
     }
 
-    /// Updates which keys the running session skips, and moves the second that it compares forward in time.
+    /// Updates which keys the running session skips and how many requests it sends concurrently, and moves the
+    /// second that it compares forward in time.
     ///
     /// If a repair of the member list is waiting, the second stays fixed. It then soon becomes too old to
     /// compare, which ends the running session.
     fn advance_session(&mut self, now: Now) {
         let Some(session) = &mut self.session else { return };
         session.update_scope(now.mono, self.skips_missing);
+        session.update_stream_window(&self.fetches);
         if !self.schedule.has_plan(Tree::Members) {
             session.advance_compared_second(now.mono);
         }

@@ -18,7 +18,7 @@ const QUEUE_RATE_DIVISOR: u64 = 8;
 /// Maximum bytes of requests and responses queued for a stream.
 const STREAM_QUEUE_BYTES_MAX: usize = 2 << 20;
 /// Maximum records queued for sending, across all peers. Further requests are dropped, and the peer retries.
-const QUEUED_RECORDS_MAX: usize = 16_384;
+pub(super) const QUEUED_RECORDS_MAX: usize = 16_384;
 /// An anti-entropy session sends no new requests while at least this many datagrams are queued.
 const BACKLOG_DATAGRAMS: usize = 4;
 

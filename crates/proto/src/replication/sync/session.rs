@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hearsay_base::Backoff;
 
+use super::fetch::{FAR_STREAM_WINDOW, FetchQueue};
 use super::passes::{ListScope, Pass};
 use super::schedule::SessionPlan;
 use super::streams::Route;
@@ -20,6 +21,8 @@ const REQUESTS_IN_FLIGHT_MAX: usize = 32;
 /// Maximum unanswered requests of an anti-entropy session that uses a stream. Each response announces up to
 /// 4,000 records, which must all fit in the fetch queue.
 const STREAM_REQUESTS_IN_FLIGHT_MAX: usize = 8;
+/// The same limit for a far peer, while neither member has more than one window of records to fetch.
+const FAR_STREAM_REQUESTS_IN_FLIGHT_MAX: usize = 16;
 /// Maximum size of one request on a stream. Together with `STREAM_REQUEST_BURST`, the maximum requests sent
 /// back to back, this limits how long anti-entropy holds the engine's mutex.
 const STREAM_REQUEST_BYTES_MAX: usize = 12_000;
@@ -114,6 +117,8 @@ pub(super) struct Session {
     walks: VecDeque<(u8, u16)>,
     lists: VecDeque<(u16, u16)>,
     requests: BTreeMap<u32, Request>,
+    /// Maximum unanswered requests while the session uses a stream.
+    stream_window: usize,
     /// When the rate limit allows another full burst of requests.
     next_burst_at: Mono,
     /// The number of records that the peer has said it will request.
@@ -162,6 +167,7 @@ impl Session {
             walks: VecDeque::new(),
             lists: VecDeque::new(),
             requests: BTreeMap::new(),
+            stream_window: STREAM_REQUESTS_IN_FLIGHT_MAX,
             next_burst_at: now,
             wants_expected: 0,
             served: 0,
@@ -201,6 +207,16 @@ impl Session {
         }
     }
 
+    /// Allows more requests in flight to a far peer, unless they would only find records faster than the two
+    /// members fetch them.
+    pub fn update_stream_window(&mut self, fetches: &FetchQueue) {
+        let to_transfer = fetches.len() + self.wants_expected.saturating_sub(self.served) as usize;
+        let is_search_slowest =
+            fetches.far_streams.contains(&self.plan.peer) && to_transfer <= FAR_STREAM_WINDOW;
+        self.stream_window =
+            if is_search_slowest { FAR_STREAM_REQUESTS_IN_FLIGHT_MAX } else { STREAM_REQUESTS_IN_FLIGHT_MAX };
+    }
+
     /// Whether the session has found enough differences to justify opening a stream (`S9`).
     pub fn is_large(&self) -> bool {
         let open =
@@ -213,7 +229,7 @@ impl Session {
     }
 
     fn window(&self) -> usize {
-        if self.route == Route::Stream { STREAM_REQUESTS_IN_FLIGHT_MAX } else { REQUESTS_IN_FLIGHT_MAX }
+        if self.route == Route::Stream { self.stream_window } else { REQUESTS_IN_FLIGHT_MAX }
     }
 
     /// Whether the search is finished: every request has a response, and nothing is left to compare.

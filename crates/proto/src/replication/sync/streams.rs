@@ -125,12 +125,16 @@ impl Sync {
                 self.session.as_ref().is_some_and(|s| s.plan.peer == peer && s.route == Route::Stream);
             let Some(sync_stream) = self.sync_streams.get_mut(&peer) else { continue };
             let (stream, state) = (sync_stream.stream, streams.state(sync_stream.stream));
+            if streams.round_trip(peer).is_far() {
+                self.fetches.far_streams.insert(peer);
+            }
             let is_needed =
                 is_used || !sync_stream.outgoing.is_empty() || self.fetches.outstanding_count(peer) > 0;
             if state == StreamState::Closed
                 || !is_needed
                     && sync_stream.active_at + self.round_trip.timeout(STREAM_IDLE_TIMEOUT, 3) <= now.mono
             {
+                self.fetches.far_streams.remove(&peer);
                 if remove_and_shrink(&mut self.sync_streams, &peer)
                     .is_some_and(|sync_stream| !sync_stream.has_received)
                 {
