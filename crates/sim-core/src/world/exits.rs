@@ -1,10 +1,12 @@
 //! Checks in every simulation that no running member counts as exited at another one (`L14`). The exceptions
-//! are those of `docs/protocol/exit-evidence.md`: an operator gave the member up, or it has lost its address
-//! and counts as exited for revival only.
+//! are those of `docs/protocol/exit-evidence.md`: an operator gave the member up, it was unreachable for
+//! `locks.presumeDeadAfterMs`, or it has lost its address and counts as exited for revival only.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use hearsay_proto::member::{Liveness, MemberId};
+use hearsay_proto::time::Mono;
 use hearsay_proto::{Event, Gossip};
 
 use super::World;
@@ -13,7 +15,10 @@ use super::World;
 pub(super) struct Exits {
     /// The host of each member that has ever run.
     hosts: BTreeMap<MemberId, usize>,
+    /// Members that an operator has given up, or that were unreachable for `locks.presumeDeadAfterMs`.
     given_up: BTreeSet<MemberId>,
+    /// Since when each running member has been paused, or partitioned from some host.
+    unreachable_since: BTreeMap<MemberId, Mono>,
     /// Members whose address went to another process while they ran.
     displaced: BTreeSet<MemberId>,
 }
@@ -55,6 +60,24 @@ impl World {
         self.exits.displaced.extend(self.gossip(host).map(Gossip::id));
     }
 
+    /// Gives up the members that the faults have kept unreachable for the `locks.presumeDeadAfterMs` of `host`.
+    fn record_unreachable(&mut self, host: usize) {
+        let config = self.configs.get(&host).unwrap_or(&self.config);
+        let Some(limit) = config.locks.presume_dead_after.map(Duration::from_micros) else { return };
+        for other in 0..self.hosts.len() {
+            let Some(id) = self.gossip(other).map(Gossip::id) else { continue };
+            let is_connected = (0..self.hosts.len()).all(|peer| self.passes_both_ways(peer, other));
+            if is_connected && !self.hosts[other].is_stalled() {
+                self.exits.unreachable_since.remove(&id);
+                continue;
+            }
+            let since = *self.exits.unreachable_since.entry(id).or_insert(self.now);
+            if self.now >= since + limit {
+                self.exits.given_up.insert(id);
+            }
+        }
+    }
+
     /// Checks the verdict behind an event, also where members have no locks.
     pub(super) fn check_exit_event(&mut self, host: usize, event: &Event) {
         if let Event::MemberDied(member) | Event::MemberLeft(member) = event
@@ -67,6 +90,7 @@ impl World {
 
     /// Checks all members that the locks of a host count as exited, after each of its inputs.
     pub(super) fn check_exits(&mut self, host: usize) {
+        self.record_unreachable(host);
         let Some(gossip) = self.hosts[host].gossip.as_ref() else { return };
         self.exits.hosts.entry(gossip.id()).or_insert(host);
         if let Some(failure) = gossip.locks_exited().find_map(|id| self.wrong_exit(host, id)) {
@@ -78,11 +102,9 @@ impl World {
     fn wrong_exit(&self, host: usize, id: MemberId) -> Option<String> {
         let other = *self.exits.hosts.get(&id)?;
         let me = self.gossip(other).filter(|gossip| gossip.id() == id)?.me()?;
-        let config = self.configs.get(&host).unwrap_or(&self.config);
         let is_excused = !self.checker.trusts_members
             || me.liveness == Liveness::Left
             || self.exits.given_up.contains(&id)
-            || config.locks.presume_dead_after.is_some()
             || self.exits.displaced.contains(&id) && !self.gossip(host)?.has_exit_evidence(id);
         (!is_excused)
             .then(|| format!("host {host} at {:?}: the running {} counts as exited", self.now, me.name()))

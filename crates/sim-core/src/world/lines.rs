@@ -109,7 +109,8 @@ impl World {
     /// Whether a connection from `host` to the member `id` meets a closed port, a rejecting firewall or another
     /// member.
     fn is_connection_refused(&self, host: usize, id: MemberId) -> bool {
-        let other = self.gossip(host).and_then(|g| g.connection_address(id)).and_then(|at| self.host_at(at));
+        let other =
+            self.gossip(host).and_then(|g| g.connection_address(id)).and_then(|at| self.kernel_at(at));
         other.filter(|other| !self.hosts[*other].has_vanished).is_some_and(|other| {
             self.refused(host, other) || self.passes_both_ways(host, other) && self.id_of(other) != Some(id)
         })
@@ -262,7 +263,7 @@ impl World {
         let runs_there =
             other.is_some_and(|other| self.hosts[other].gossip.is_some() && !self.refused(host, other));
         let mut took = Duration::ZERO;
-        if !runs_there && self.both_refuse(host, other, &mut took) {
+        if !runs_there && self.both_refuse(host, self.kernel_at(look.at), &mut took) {
             self.queue.push(self.now + took, SimEvent::Vacant { host, runs, look });
         }
     }
@@ -302,7 +303,7 @@ impl World {
                 }
                 true
             }
-            None => self.both_refuse(host, other, &mut took),
+            None => self.both_refuse(host, self.kernel_at(at), &mut took),
         };
         if gone {
             self.queue.push(self.now + took, SimEvent::Gone { host, runs, id });

@@ -11,6 +11,7 @@ mod host;
 mod lines;
 mod messenger;
 mod requests;
+mod servers;
 mod streams;
 mod watch;
 
@@ -170,6 +171,8 @@ pub struct World {
     at_address: Vec<u32>,
     /// The number of each host's address.
     address_of: Vec<u32>,
+    /// The addresses of the hosts that [`World::place`] has moved to a server.
+    placed: BTreeMap<usize, SocketAddr>,
     conns: Vec<Conn>,
     /// For each stream of a host its index in `conns`, and whether the host opened it.
     by_stream: BTreeMap<(usize, StreamId), (usize, bool)>,
@@ -224,6 +227,7 @@ impl World {
             net_rng: Rng::from_number(seed ^ 0x006e_6574),
             at_address: (0..hosts as u32).collect(),
             address_of: (0..hosts as u32).collect(),
+            placed: BTreeMap::new(),
             conns: Vec::new(),
             by_stream: BTreeMap::new(),
             trace: blake3::Hasher::new(),
@@ -233,12 +237,13 @@ impl World {
     }
 
     pub fn address(&self, host: usize) -> SocketAddr {
-        nth_address(self.address_of[host] as usize)
+        self.placed.get(&host).copied().unwrap_or_else(|| nth_address(self.address_of[host] as usize))
     }
 
     /// The host at an address, if there is one.
     pub fn host_at(&self, address: SocketAddr) -> Option<usize> {
-        self.at_address.get(address_number(address)?).filter(|&&h| h != NOBODY).map(|&h| h as usize)
+        let Some(number) = address_number(address) else { return self.host_placed_at(address) };
+        self.at_address.get(number).filter(|&&h| h != NOBODY).map(|&h| h as usize)
     }
 
     /// Lets two hosts exchange their addresses. The streams of both break, and running processes are told
