@@ -13,7 +13,7 @@ const USAGE: &str =
        hearsay-explore forming [--hosts 3] [--seeds N] [--form addresses|name|virtual-ip|unequal] [--storage]
                        [--keep-names] [--expect 1] [--idle] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
                        [--kinds kill,leave,power-off,pause,partition,start,new-key,misroute,heal] [--without RULE]
-                       [--fixed-size] [--run KIND:HOST+HOST:SECONDS,...]
+                       [--fixed-size] [--manual] [--run KIND:HOST+HOST:SECONDS,...]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
 const MACHINES_MAX: usize = 16;
@@ -107,6 +107,7 @@ fn parse_forming(
             "--form" => deployment.form = named(&forming::SeedForm::ALL, &value()?)?,
             "--expect" => deployment.expect = number(value()?, HOSTS_MAX)?,
             "--storage" => deployment.has_storage = true,
+            "--manual" => (deployment.is_manual, deployment.has_storage) = (true, true),
             "--fixed-size" => deployment.states_size = true,
             "--keep-names" => deployment.keeps_names = true,
             "--without" => deployment.without = Some(named(&LockRule::ALL, &value()?)?),

@@ -29,6 +29,10 @@ fn with_storage(deployment: Deployment) -> Deployment {
     Deployment { has_storage: true, ..deployment }
 }
 
+fn manual(deployment: Deployment) -> Deployment {
+    Deployment { is_manual: true, ..with_storage(deployment) }
+}
+
 fn one_fault(deployment: Deployment) -> Bounds {
     Bounds { deployment, ..Bounds::default() }
 }
@@ -141,8 +145,8 @@ fn two_servers_need_an_operator_after_a_reboot_unless_they_state_their_size() {
     assert_eq!(outages(two_servers()), 0);
 }
 
-/// Asserts that the run is safe, and has two holders if members continue although others may be out of their sight.
-fn assert_needs_room_check(deployment: Deployment, steps: &[(Fault, &[usize], u64)]) {
+/// Asserts that the run has one group, and a second one once the rule is switched off.
+fn assert_run_needs(rule: LockRule, deployment: Deployment, steps: &[(Fault, &[usize], u64)]) {
     let step = |(fault, hosts, delay): &(Fault, &[usize], u64)| Step {
         fault: *fault,
         hosts: hosts.to_vec(),
@@ -151,7 +155,7 @@ fn assert_needs_room_check(deployment: Deployment, steps: &[(Fault, &[usize], u6
     let steps = Vec::from_iter(steps.iter().map(step));
     let outcome = one_fault(deployment).replay(&steps);
     assert!(outcome.violations.is_empty() && outcome.documented_splits == 0, "{outcome:#?}");
-    let outcome = one_fault(Deployment { without: Some(LockRule::NoRoom), ..deployment }).replay(&steps);
+    let outcome = one_fault(Deployment { without: Some(rule), ..deployment }).replay(&steps);
     assert_eq!(outcome.violations.first().map(|violation| violation.property), Some("one group"));
 }
 
@@ -167,7 +171,7 @@ fn a_survivor_that_trusted_any_reboot_would_grant_beside_newer_voters() {
     ];
     for (expect, states_size) in [(1, false), (2, false), (1, true)] {
         let deployment = Deployment { seeds: Some(2), expect, states_size, ..Deployment::default() };
-        assert_needs_room_check(deployment, &steps);
+        assert_run_needs(LockRule::NoRoom, deployment, &steps);
     }
 }
 
@@ -182,7 +186,11 @@ fn a_last_voter_that_trusted_its_directory_would_grant_beside_the_other_seeds() 
         (Start, &[0], 32),
     ];
     for expect in [1, 2] {
-        assert_needs_room_check(with_storage(Deployment { expect, ..Deployment::default() }), &steps);
+        assert_run_needs(
+            LockRule::NoRoom,
+            with_storage(Deployment { expect, ..Deployment::default() }),
+            &steps,
+        );
     }
 }
 
@@ -222,4 +230,45 @@ fn members_that_restart_beside_a_partitioned_voter_form_no_second_group() {
             assert!(outcome.violations.is_empty() && outcome.documented_splits == 0, "{outcome:#?}");
         }
     }
+}
+
+fn assert_needs_no_exception(bounds: &Bounds, least_runs: usize) {
+    let outcome = assert_holds(bounds, least_runs);
+    println!("{:?}: {} runs", bounds.deployment, outcome.runs);
+    assert_eq!((outcome.documented_splits, outcome.documented_outages), (0, 0));
+}
+
+/// Set `HEARSAY_FULL_SWEEP` to search more deployments, and more pairs of faults.
+#[test]
+fn with_manual_bootstrap_no_fault_causes_a_second_group_or_needs_an_operator() {
+    for deployment in [three(Addresses), three(Name)] {
+        assert_needs_no_exception(&one_fault(manual(deployment)), 130);
+    }
+    assert_needs_no_exception(&bounds(manual(three(Addresses)), 2, &[Partition, Start], &[9]), 200);
+    if std::env::var_os("HEARSAY_FULL_SWEEP").is_none() {
+        return;
+    }
+    for deployment in [three(Unequal), three(VirtualIp), one_seed(), two_hosts()] {
+        assert_needs_no_exception(&one_fault(manual(deployment)), 130);
+    }
+    let kinds = [Kill, Leave, PowerOff, Pause, Partition, Start, Heal];
+    for deployment in [two_hosts(), three(Addresses)] {
+        assert_needs_no_exception(&bounds(manual(deployment), 2, &kinds, &[2, 32]), 900);
+    }
+}
+
+/// The last voter that the directory of host 0 names chooses a successor on host 2, and leaves. Host 2 is partitioned.
+const HIDDEN_SUCCESSOR: [(Fault, &[usize], u64); 5] =
+    [(Leave, &[2], 9), (Kill, &[0], 9), (Start, &[2], 32), (Leave, &[1], 9), (Partition, &[2], 0)];
+
+#[test]
+fn the_search_finds_a_second_group_if_a_closed_port_counts_as_a_directory() {
+    let steps = [&HIDDEN_SUCCESSOR[..], &[(Start, &[0], 32)]].concat();
+    assert_run_needs(LockRule::PortsProveNothing, manual(one_seed()), &steps);
+}
+
+#[test]
+fn the_search_finds_a_second_group_if_an_address_counts_as_a_directory() {
+    let steps = [&HIDDEN_SUCCESSOR[..], &[(Wipe, &[1], 0), (Start, &[0, 1], 32)]].concat();
+    assert_run_needs(LockRule::AddressesProveNothing, manual(three(Addresses)), &steps);
 }

@@ -28,6 +28,8 @@ struct Group {
     founders: Vec<MemberId>,
     /// It was bootstrapped beside another group, in a case that the guarantees allow.
     is_documented_split: bool,
+    /// In that case, the other group may also grant locks. Otherwise its voters run, but are too few.
+    may_have_granting_rival: bool,
     /// The fencing token and the holder of its latest grant.
     last_grant: Option<(u64, MemberId)>,
 }
@@ -132,9 +134,21 @@ impl Cluster {
                 .map(|(host, other)| (host, other.me.id))
                 .filter(|(_, id)| process.roster.is_live(*id))
                 .unzip();
-            let is_documented_split = self.is_documented_split(&term, &hosts);
+            let has_crashed = |id| !self.is_running(id) && !self.checks.left.contains(&id);
+            let was_seen =
+                |id| self.rivals(term.group).any(|(at, ..)| !self.checks.missed_exits.contains(&(at, id)));
+            let is_documented_split = self.is_documented_split(&term, &hosts, has_crashed);
+            let may_have_granting_rival =
+                self.is_documented_split(&term, &hosts, |id| has_crashed(id) && was_seen(id));
             let number = self.checks.groups.len() + 1;
-            let group = Group { number, term: term.clone(), founders, is_documented_split, last_grant: None };
+            let group = Group {
+                number,
+                term: term.clone(),
+                founders,
+                is_documented_split,
+                may_have_granting_rival,
+                last_grant: None,
+            };
             self.checks.groups.insert(term.group, group);
         }
         let Some(group) = self.checks.groups.get_mut(&term.group) else { return };
@@ -187,8 +201,16 @@ impl Cluster {
     }
 
     /// Whether "One group of voters" in `docs/concepts/guarantees.md` allows a second group, because most seeds restarted out
-    /// of reach of the other side, and could not know of its voters.
-    fn is_documented_split(&self, term: &Term, founders: &[usize]) -> bool {
+    /// of reach of the other side, and could not know of its voters. Manual bootstrap has no such exception.
+    fn is_documented_split(
+        &self,
+        term: &Term,
+        founders: &[usize],
+        has_crashed: impl Fn(MemberId) -> bool,
+    ) -> bool {
+        if self.deployment.is_manual {
+            return false;
+        }
         let hidden_hosts = self.hidden_hosts(term, founders);
         let mut rivals = self.rivals(term.group).filter(|(at, ..)| !founders.contains(at)).peekable();
         let processes = || founders.iter().filter_map(|at| self.hosts[*at].process.as_ref());
@@ -196,7 +218,7 @@ impl Cluster {
             processes().filter_map(|process| self.checks.learned.get(&process.me.id)),
             processes().flat_map(|p| &p.disk).flat_map(|disk| disk.terms()).filter(|t| t.group != term.group),
             |id| self.is_running(id) && processes().all(|founder| founder.me.id != id),
-            |id| self.checks.left.contains(&id),
+            has_crashed,
         );
         rivals.peek().is_some() && rivals.all(|(at, ..)| hidden_hosts.contains(&at)) && !were_informed
     }
@@ -210,14 +232,15 @@ impl Cluster {
         };
         let younger = |other: u64| self.checks.groups.get(&mine.max(other)).filter(|_| other != mine);
         let is_allowed = |other: u64| younger(other).is_some_and(|group| group.is_documented_split);
+        let may_grant = |other: u64| younger(other).is_some_and(|group| group.may_have_granting_rival);
         // A voter that has agreed to replace its group may not have heard of the new one yet.
         let has_agreed = |id, other| other < mine && younger(other).is_some_and(|g| g.founders.contains(&id));
         let voter =
             self.rivals(mine).find(|(_, p, other)| !is_allowed(*other) && !has_agreed(p.me.id, *other));
         let holder = self
             .processes()
-            .find(|(host, p)| *host != at && p.holds_lock(self.now) && !is_allowed(group_of(p)));
-        let groups = self.checks.groups.iter().filter(|(group, _)| !is_allowed(**group));
+            .find(|(host, p)| *host != at && p.holds_lock(self.now) && !may_grant(group_of(p)));
+        let groups = self.checks.groups.iter().filter(|(group, _)| !may_grant(**group));
         let higher = groups.filter_map(|(_, group)| group.last_grant).find(|(earlier, _)| *earlier >= token);
         let problem = match (holder, voter, higher) {
             (Some((host, _)), ..) => format!("{} holds it", self.label_of_host(host)),
@@ -284,15 +307,21 @@ impl Cluster {
                 self.checks.missed_exits.contains(&(at, *id))
                     && (was_apart || !self.checks.quickly_replaced.contains(id))
             };
-            process.term().is_some_and(|term| {
-                term.voters.iter().any(has_missed)
-                    && !term.is_quorum(&BTreeSet::new(), |id| self.is_running(id))
-            })
+            process
+                .term()
+                .is_some_and(|term| term.voters.iter().any(has_missed) && !self.has_running_quorum(term))
         };
         let are_all_back = self.deployment.states_size
             && self.deployment.form != SeedForm::Name
             && self.processes().count() == self.hosts.len();
         !self.deployment.has_storage && !are_all_back && self.processes().any(is_lost)
+    }
+
+    /// The manual's quorum: a majority of the voters, or exactly half including the coordinator.
+    fn has_running_quorum(&self, term: &Term) -> bool {
+        let running = term.voters.iter().filter(|id| self.is_running(**id)).count();
+        2 * running > term.voters.len()
+            || 2 * running == term.voters.len() && self.is_running(term.coordinator)
     }
 
     fn describe(&self, at: usize, process: &Process, since: Mono) -> String {

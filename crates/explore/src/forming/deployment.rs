@@ -45,6 +45,8 @@ pub struct Deployment {
     pub expect: usize,
     /// The option `deploymentSize` is the number of hosts.
     pub states_size: bool,
+    /// The option `locks.bootstrap` is `'manual'`, and an operator bootstraps the first group. Set `has_storage` too.
+    pub is_manual: bool,
     /// A protocol rule to switch off.
     pub without: Option<LockRule>,
 }
@@ -59,6 +61,7 @@ impl Default for Deployment {
             keeps_names: false,
             expect: 1,
             states_size: false,
+            is_manual: false,
             without: None,
         }
     }
@@ -94,6 +97,7 @@ impl Deployment {
         let mut config = Config { bootstrap_expect: self.expect, ..Config::lan() };
         config.deployment_size = if self.states_size { self.hosts } else { 0 };
         config.locks.without = self.without;
+        config.locks.is_bootstrap_manual = self.is_manual;
         // The model has no event loop that could report.
         config.locks.blocked_max = Time::MAX / 4;
         config

@@ -7,6 +7,7 @@ use hearsay_proto::time::Mono;
 
 use super::cluster::{Cluster, Fault};
 use super::deployment::{Deployment, SeedForm};
+use super::process::Process;
 use crate::Violation;
 
 /// Time within which all processes must have updated, once everything is back. It exceeds the longest documented
@@ -114,6 +115,9 @@ impl Bounds {
         let mut cluster = Cluster::new(self.deployment, is_reversed);
         let hosts: Vec<usize> = (0..self.deployment.hosts).collect();
         cluster.apply(Fault::Start, &hosts);
+        if self.deployment.is_manual {
+            cluster.input(first, Process::permit_bootstrap);
+        }
         for at in hosts.into_iter().filter(|at| *at != first) {
             cluster.input(at, |process| process.application.idle_until = Mono(0) + Duration::from_secs(8));
         }

@@ -13,6 +13,7 @@ use super::{CLOCK, Output, Packet, Process};
 
 const KEY: LockKey = 7;
 const TIMEOUT: Duration = Duration::from_secs(10);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 const REST: Duration = Duration::from_secs(6);
 
@@ -31,6 +32,11 @@ pub struct Application {
 impl Process {
     pub fn holds_lock(&self, now: Mono) -> bool {
         self.application.request.is_some_and(|request| self.locks.holds(CLOCK.at(now), request))
+    }
+
+    /// An operator runs `hearsay bootstrap-locks`. The next update provides its lock request.
+    pub fn permit_bootstrap(&mut self) {
+        self.locks.permit_bootstrap(CLOCK.at(self.now.mono + BOOTSTRAP_TIMEOUT));
     }
 
     pub(super) fn tick_application(&mut self) {

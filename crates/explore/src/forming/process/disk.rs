@@ -72,6 +72,7 @@ impl Process {
             VoteRow::Remove(id) => Write::NoVote { directory: 0, id },
         }));
         self.forming.save(&self.roster, &mut rows);
+        self.forming.save_voter_notes(&self.roster, &self.locks, None, &mut rows);
         for row in rows {
             match row.is_removal() {
                 true => disk.rows.remove(&row.key()),
