@@ -176,6 +176,7 @@ jobs:
           - leaves --seeds 1000
           - messages --seeds 10000
           - atomic --seeds 3000
+          - atomic --manual --seeds 3000
           - meetings --seeds 3000
           - merges --seeds 3000
           - locks --seeds 10000
@@ -184,6 +185,9 @@ jobs:
           - locks --only terms --seeds 10000
           - locks --only exits --seeds 3000
           - locks --only seeds --seeds 3000
+          - locks --only maintenance --seeds 3000
+          - locks --only maintenance --manual --seeds 3000
+          - locks --manual --seeds 3000
           - deletes --histories 10000
           - deletes --rough --histories 5000
           - deletes --ttls --histories 2000
@@ -231,6 +235,7 @@ jobs:
           without locks collect tokens only-told keep-own new-tokens
           without 'locks --only foundings' probation
           without 'locks --only terms' first-lease
+          without 'locks --only maintenance --manual' ports-prove-nothing addresses-prove-nothing
           exit "$missed"
   explore:
     runs-on: ubuntu-24.04

@@ -78,9 +78,18 @@ pub enum Command {
         /// Draws only this kind of history
         #[arg(long)]
         only: Option<LockHistories>,
+        /// All members have storage and manual bootstrap, and nothing excuses a second group
+        ///
+        /// Works without --only, and with --only maintenance.
+        #[arg(long)]
+        manual: bool,
     },
     /// Randomized test of state.update, checked for linearizability
-    Atomic,
+    Atomic {
+        /// All members have storage and manual bootstrap, and nothing excuses a second group
+        #[arg(long)]
+        manual: bool,
+    },
     /// Randomized test of members that write and leave: no write is lost silently
     ///
     /// Rule for --without: handover.
@@ -175,6 +184,8 @@ pub enum LockHistories {
     Exits,
     /// Restarts of all seeds together, beside running members
     Seeds,
+    /// Restarts, moves and rollouts of servers, with rare locks, mixed storage and mixed profiles
+    Maintenance,
 }
 
 #[derive(Args)]

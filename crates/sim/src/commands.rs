@@ -60,7 +60,7 @@ impl Options {
     }
 }
 
-fn locks(args: &Options, only: Option<LockHistories>) -> Result<bool, String> {
+fn locks(args: &Options, only: Option<LockHistories>, is_manual: bool) -> Result<bool, String> {
     let without = args.without(&LockRule::ALL.map(|(rule, name)| (name, rule)))?;
     let kind = match only {
         None => Kind::Random,
@@ -69,16 +69,20 @@ fn locks(args: &Options, only: Option<LockHistories>) -> Result<bool, String> {
         Some(LockHistories::Terms) => Kind::Terms,
         Some(LockHistories::Exits) => Kind::Exits,
         Some(LockHistories::Seeds) => Kind::Seeds,
+        Some(LockHistories::Maintenance) => Kind::Maintenance,
     };
-    let options = RunOptions { without, trace: args.trace.is_some(), kind };
+    if is_manual && !matches!(kind, Kind::Random | Kind::Maintenance) {
+        return Err("--manual works without --only, and with --only maintenance".to_owned());
+    }
+    let options = RunOptions { without, trace: args.trace.is_some(), kind, is_manual };
     let summary = crate::histories::locks::run_many(args.seeds(), args.threads, &options);
     Ok(args.sum_up(&summary, without.is_some()))
 }
 
-fn atomic(args: &Options) -> Result<bool, String> {
+fn atomic(args: &Options, is_manual: bool) -> Result<bool, String> {
     let without = args.without(&crate::histories::atomic::RULES)?;
-    let summary =
-        crate::histories::atomic::run_many(args.seeds(), args.threads, without, args.trace.is_some());
+    let options = crate::histories::atomic::RunOptions { without, trace: args.trace.is_some(), is_manual };
+    let summary = crate::histories::atomic::run_many(args.seeds(), args.threads, options);
     Ok(args.sum_up(&summary, without.is_some()))
 }
 
@@ -222,8 +226,8 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         }
         Command::Messages { contexts } => messages(args, contexts)?,
         Command::Starts => starts(args)?,
-        Command::Locks { only } => locks(args, only)?,
-        Command::Atomic => atomic(args)?,
+        Command::Locks { only, manual } => locks(args, only, manual)?,
+        Command::Atomic { manual } => atomic(args, manual)?,
         Command::Meetings => meetings(args)?,
         Command::Merges { only } => {
             let without = args.without(&merges::RULES)?;

@@ -21,3 +21,9 @@ use hearsay_sim_core::{observe, queue};
 fn sample<T>(usual: T, sweep: T) -> T {
     if std::env::var_os("HEARSAY_SIM_SWEEP").is_some() { sweep } else { usual }
 }
+
+/// The cases that a sweep plays: `usual`, or `full` if `HEARSAY_FULL_SWEEP` is set.
+#[cfg(test)]
+fn sweep_sample<T>(usual: T, full: T) -> T {
+    if std::env::var_os("HEARSAY_FULL_SWEEP").is_some() { full } else { usual }
+}

@@ -1,15 +1,17 @@
 //! Checks that a cluster has one group of voters (`L17`). A second group is excused only by the injected
-//! faults and by what its founders could know, never by what the members made of that.
+//! faults and by what its founders could know, never by what the members made of that. With manual bootstrap,
+//! nothing excuses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hearsay_locks::types::Term;
+use hearsay_locks::types::{SavedVote, Term};
 use hearsay_proto::Gossip;
 use hearsay_proto::member::{Liveness, MemberId};
 use hearsay_proto::saved_rows::Write;
 use hearsay_proto::time::Mono;
 
+use super::stops::Stops;
 use crate::network::Loss;
 use crate::world::World;
 
@@ -27,8 +29,7 @@ pub struct Groups {
     hidden_at: Option<Mono>,
     /// The last term that each process has known, by group.
     known: BTreeMap<(MemberId, u64), Term>,
-    /// The processes that have announced a leave.
-    left: BTreeSet<MemberId>,
+    stops: Stops,
     /// The groups whose founders knew of another group's running voters. No fault excuses those.
     informed: BTreeSet<u64>,
 }
@@ -46,10 +47,8 @@ impl Groups {
             if self.known.get(&key) != Some(term) {
                 self.known.insert(key, term.clone());
             }
-            if gossip.has_left() {
-                self.left.insert(gossip.id());
-            }
         }
+        self.stops.record(world);
     }
 
     /// Records a term that the member of `host` has begun.
@@ -69,27 +68,47 @@ impl Groups {
             *other == host || member.is_some_and(|m| m.id() == gossip.id() && m.liveness != Liveness::Dead)
         };
         let (founders, others): (Vec<_>, Vec<_>) = world.members().partition(is_founder);
-        let runs = |term: &Term, id: MemberId| {
-            let votes = |gossip: &Gossip| gossip.locks_term().is_some_and(|own| own.group == term.group);
-            term.group != group
-                && others.iter().any(|(_, gossip)| gossip.id() == id && votes(gossip))
-                && !world.excuses_exit(host, id)
+        // The running members of the term's group that took no part in the bootstrap, each with its host.
+        let survivors = |term: &Term| -> BTreeMap<MemberId, usize> {
+            let is_survivor = |(_, gossip): &&(usize, &Gossip)| {
+                gossip.locks_term().is_some_and(|own| own.group == term.group)
+                    && !world.excuses_exit(host, gossip.id())
+            };
+            others.iter().filter(is_survivor).map(|(at, gossip)| (gossip.id(), *at)).collect()
         };
-        let has_running_voter = |term: &Term| term.voters.iter().any(|id| runs(term, *id));
         let known = founders.iter().flat_map(|(_, g)| self.known.range((g.id(), 0)..=(g.id(), u64::MAX)));
         let known = known.map(|(_, term)| term).filter(|term| term.group != group);
-        let rows = founders.iter().flat_map(|(at, _)| &world.hosts[*at].disk).flat_map(|d| d.other_rows());
-        let saved = rows.filter_map(|row| match row {
-            Write::Vote { saved, .. } => Some(&saved.terms.as_ref()?.current),
-            _ => None,
-        });
-        // After a crash of most voters, a disk looks the same as after a power failure of all.
-        let is_no_power_failure = |term: &Term| {
-            2 * term.voters.iter().filter(|id| runs(term, **id)).count() >= term.voters.len()
-                || has_running_voter(term) && term.voters.iter().any(|id| self.left.contains(id))
+        let votes = founders.iter().flat_map(|(at, _)| saved_votes(world, *at));
+        let saved = votes.filter_map(|vote| Some(&vote.terms.as_ref()?.current));
+        let saved = saved.filter(|term| term.group != group);
+        known.max_by_key(|term| term.base).is_some_and(|term| has_voter_among(term, &survivors(term)))
+            || saved
+                .max_by_key(|term| term.base)
+                .is_some_and(|term| self.storage_rules_out_split(world, term, &survivors(term)))
+    }
+
+    /// Whether "One group of voters" in `docs/concepts/guarantees.md` forbids members that have saved `term` to
+    /// bootstrap a group beside these survivors.
+    fn storage_rules_out_split(
+        &self,
+        world: &World,
+        term: &Term,
+        survivors: &BTreeMap<MemberId, usize>,
+    ) -> bool {
+        let has_returned =
+            |id: MemberId| world.up().any(|host| saved_votes(world, host).any(|saved| saved.vote.id == id));
+        let are_most = |is_counted: &dyn Fn(MemberId) -> bool| {
+            2 * term.voters.iter().filter(|id| is_counted(**id)).count() > term.voters.len()
         };
-        known.max_by_key(|term| term.base).is_some_and(has_running_voter)
-            || saved.max_by_key(|term| term.base).is_some_and(is_no_power_failure)
+        if term.voters.iter().all(|id| has_returned(*id)) {
+            // The one exception: most voters crashed, and a survivor could see that before the partition.
+            let saw_most_crash =
+                |host: &usize| are_most(&|id| self.stops.has_crashed(id) && self.stops.is_visible(id, *host));
+            return !survivors.is_empty() && !survivors.values().any(saw_most_crash);
+        }
+        // Only a voter's own directory shows that it has left, and which successors it chose.
+        let left_no_trace = |id| self.stops.has_crashed(id) || self.stops.has_exited(id) && !has_returned(id);
+        has_voter_among(term, survivors) && !are_most(&left_no_trace)
     }
 
     /// Whether an injected fault could hide running members from the founder of this group, at its bootstrap
@@ -97,7 +116,9 @@ impl Groups {
     pub fn is_excused(&mut self, world: &World, group: u64) -> bool {
         self.record_faults(world);
         let founded_at = self.founded_at.get(&group).copied().unwrap_or(world.now);
-        !self.informed.contains(&group) && self.hidden_at.is_some_and(|at| at + FAULT_HIDES >= founded_at)
+        !world.config.locks.is_bootstrap_manual
+            && !self.informed.contains(&group)
+            && self.hidden_at.is_some_and(|at| at + FAULT_HIDES >= founded_at)
     }
 
     /// Records a grant. Returns whether it is the first of its group.
@@ -111,7 +132,9 @@ impl Groups {
             Some(rival) if is_first && !self.is_excused(world, group) => Err(format!(
                 "{:?}: group {group} grants locks beside group {rival}, {}",
                 world.now,
-                if self.informed.contains(&group) {
+                if world.config.locks.is_bootstrap_manual {
+                    "although no operator bootstrapped it"
+                } else if self.informed.contains(&group) {
                     "whose voters its founders knew"
                 } else {
                     "without a partition or a pause"
@@ -120,6 +143,18 @@ impl Groups {
             _ => Ok(is_first),
         }
     }
+}
+
+fn has_voter_among(term: &Term, members: &BTreeMap<MemberId, usize>) -> bool {
+    term.voters.iter().any(|id| members.contains_key(id))
+}
+
+/// The votes on the disk of a host.
+fn saved_votes(world: &World, host: usize) -> impl Iterator<Item = &SavedVote> {
+    world.hosts[host].disk.iter().flat_map(|disk| disk.other_rows()).filter_map(|row| match row {
+        Write::Vote { saved, .. } => Some(&**saved),
+        _ => None,
+    })
 }
 
 /// The groups of which some member knows a term whose running voters could be a quorum.

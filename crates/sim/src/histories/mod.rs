@@ -12,6 +12,7 @@ pub mod messages;
 mod operator;
 mod rules;
 pub mod starts;
+mod stops;
 pub mod swarm;
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! An operator who runs `hearsay recover` on one host, and confirms its preview.
+//! An operator's commands: `hearsay bootstrap-locks`, and `hearsay recover` with the confirmation of its preview.
 
 use std::time::Duration;
 
@@ -9,6 +9,14 @@ use crate::world::World;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// With manual bootstrap, permits the member of `host` to bootstrap one group for its next lock request.
+pub fn permit_bootstrap(world: &mut World, host: usize) {
+    if world.config.locks.is_bootstrap_manual {
+        world.command(host, |gossip, now| gossip.permit_bootstrap(now, TIMEOUT));
+    }
+}
+
+/// Runs `hearsay recover` on one host.
 pub struct Operator {
     host: usize,
     call: RecoveryCall,

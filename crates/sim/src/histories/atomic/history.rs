@@ -6,43 +6,65 @@ use std::time::Duration;
 use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 use hearsay_proto::gossip::UpdateRule;
+use hearsay_proto::time::Mono;
 
+use super::RunOptions;
+use super::restarts::SAVED_WITHIN;
 use super::users::{KEYS, Kind, Step, Users};
 use crate::histories::Figures;
 use crate::histories::limits::reports_high_latency;
+use crate::histories::operator::permit_bootstrap;
 use crate::network::Loss;
 
 /// Wall clocks differ by up to this many milliseconds, just within the 10 s that members accept.
 const SKEW_MS: usize = 9_990;
 const FAULTS: usize = 8;
+/// The time that `docs/production/quorum.md` allows for replacing the voter of a lost host, with a margin.
+const REPLACED_WITHIN: Duration = Duration::from_secs(25);
 
 struct History {
     users: Users,
     /// The longest time between two calls, in milliseconds.
     gap_ms: usize,
+    /// When a network fault or a pause was last in effect.
+    disrupted_at: Option<Mono>,
+    /// A member has exited while another may have been unreachable, or too soon after that.
+    has_exit_beside_fault: bool,
 }
 
-pub fn run(seed: u64, without: Option<UpdateRule>, trace: bool) -> (Figures, Option<String>) {
+pub fn run(seed: u64, RunOptions { without, trace, is_manual }: RunOptions) -> (Figures, Option<String>) {
+    let mut config = Config::lan();
+    config.locks.is_bootstrap_manual = is_manual;
     if seed % 7 == 6 {
-        return super::restarts::run(seed / 7, None, trace);
+        return super::restarts::run(seed / 7, config, trace);
     }
     let members = [3, 3, 4, 5, 7, 2][(seed % 6) as usize];
-    let mut config = Config::lan();
     config.detector.patience = Duration::from_millis([4_000, 4_000, 2_000, 500, 100][(seed % 5) as usize]);
     // The wait after an absence would hide a stale voter.
     config.locks.without = (without == Some(UpdateRule::CaughtUp)).then_some(LockRule::SavedVoters);
-    let mut users = Users::new(seed, members, members, config);
+    let mut users = Users::new(seed, members, 0, config);
+    if is_manual {
+        users.world.add_disks(Duration::from_millis(5));
+    }
+    let seeds = Vec::from_iter(0..members);
+    seeds.iter().for_each(|host| users.world.start(*host, &seeds));
     (users.without, users.trace) = (without, trace);
     // The shorter patiences are below the round trips between regions.
     if seed % 5 == 1 {
         users.world.network.draw_regions(seed);
     }
     let gap_ms = [100, 500, 2_000][users.rng.below(3)];
-    let mut history = History { users, gap_ms };
+    let mut history = History { users, gap_ms, disrupted_at: None, has_exit_beside_fault: false };
     (0..members).for_each(|host| history.set_clock(host));
+    if is_manual {
+        history.bootstrap();
+    }
     history.load(Duration::from_secs(10), None);
     for _ in 0..FAULTS {
         history.fault();
+        if is_manual && history.users.rng.chance(0.25) {
+            history.restart_most();
+        }
     }
     if seed.is_multiple_of(2) {
         history.replace_all();
@@ -67,6 +89,15 @@ impl History {
         let offset = [0, SKEW_MS, self.users.rng.below(SKEW_MS)][self.users.rng.below(3)];
         self.users.note(|| format!("the clock of {host} is {offset} ms ahead"));
         self.users.world.hosts[host].clock_offset_ms = offset as i64;
+    }
+
+    /// The operator's only command.
+    fn bootstrap(&mut self) {
+        self.users.run_for(Duration::from_secs(5));
+        permit_bootstrap(&mut self.users.world, 0);
+        if !self.users.update(0, 0, Duration::from_secs(30)) {
+            self.users.failure.get_or_insert_with(|| "the operator's bootstrap failed".to_owned());
+        }
     }
 
     /// Invokes calls for this long, or until one is about to take the step `trap`.
@@ -129,6 +160,7 @@ impl History {
                     .filter(|to| *to != other)
                     .for_each(|to| self.users.world.network.cut(host, to));
                 self.load_between(1, 3);
+                self.disrupted_at = Some(self.users.world.now);
                 self.users.world.network.heal();
                 return self.restart(host, false);
             }
@@ -150,8 +182,12 @@ impl History {
 
     fn heal(&mut self) {
         self.users.note(|| "the network heals".to_owned());
-        self.users.world.network.heal();
-        self.users.world.network.loss = Loss::Independent(0.0);
+        let network = &mut self.users.world.network;
+        if !network.is_whole() || network.loss != Loss::Independent(0.0) {
+            self.disrupted_at = Some(self.users.world.now);
+        }
+        network.heal();
+        network.loss = Loss::Independent(0.0);
     }
 
     fn pause(&mut self, host: usize, call: Option<u64>) {
@@ -165,6 +201,7 @@ impl History {
             self.users.take_step(call);
         }
         self.users.world.resume(host);
+        self.disrupted_at = Some(self.users.world.now);
         self.users.resumed = Some((host, self.users.world.now));
     }
 
@@ -175,6 +212,8 @@ impl History {
             return;
         }
         self.heal();
+        self.has_exit_beside_fault |=
+            self.disrupted_at.is_some_and(|at| self.users.world.now < at + REPLACED_WITHIN);
         self.users.note(|| format!("{host} exits"));
         self.users.figures.count(if leaves { "leaves" } else { "kills" }, 1);
         if leaves {
@@ -189,6 +228,32 @@ impl History {
         let seeds: Vec<usize> = (0..self.hosts()).collect();
         self.users.world.start(host, &seeds);
         self.load_between(500, 4_000);
+    }
+
+    /// Kills most members or cuts their power, and restarts them from their disks, often behind a partition.
+    fn restart_most(&mut self) {
+        // A write that no disk has yet is not durable.
+        while !self.users.calls.is_empty() && self.users.failure.is_none() {
+            self.users.run_for(SAVED_WITHIN);
+        }
+        self.users.run_for(SAVED_WITHIN);
+        let (all, is_power_failure) = (self.hosts(), self.users.rng.chance(0.3));
+        let count = all - self.users.rng.below(all.div_ceil(2));
+        let hosts = self.users.rng.distinct(count, all);
+        self.users.note(|| format!("{hosts:?} exit; power failure: {is_power_failure}"));
+        self.users.figures.count("restarts of most members", 1);
+        for &host in &hosts {
+            if is_power_failure { self.users.world.vanish(host) } else { self.users.world.crash(host) }
+        }
+        self.load_between(0, 15_000);
+        if self.users.rng.chance(0.7) {
+            self.users.note(|| format!("{hosts:?} are partitioned"));
+            self.users.world.network.partition(|host| u32::from(hosts.contains(&host)));
+        }
+        let seeds = Vec::from_iter(0..all);
+        hosts.iter().for_each(|host| self.users.world.start(*host, &seeds));
+        self.load_between(10_000, 25_000);
+        self.heal();
     }
 
     fn replace_all(&mut self) {
@@ -219,7 +284,8 @@ impl History {
         calls.filter(|call| !self.users.resolved_at.contains_key(call)).map(|(host, _)| host).collect()
     }
 
-    /// Ends all faults. Every member must then update every key, unless it reports a lost quorum.
+    /// Ends all faults. Every member must then update every key, unless it reports a quorum that was lost as
+    /// "Deployments during a failure" in `docs/production/quorum.md` describes. With `storage`, it must resume.
     fn finish(mut self) -> (Figures, Option<String>) {
         self.heal();
         let mut failed = self.update_everywhere();
@@ -230,7 +296,8 @@ impl History {
         }
         let Users { world, mut figures, failure, .. } = self.users;
         let lacks_quorum = |host: &usize| world.gossip(*host).is_some_and(|g| g.locks_problem().is_some());
-        let is_stuck = !failed.is_empty() && failed.iter().all(lacks_quorum);
+        let may_lack_quorum = self.has_exit_beside_fault && !world.config.locks.is_bootstrap_manual;
+        let is_stuck = !failed.is_empty() && may_lack_quorum && failed.iter().all(lacks_quorum);
         figures.count("without a quorum at the end", usize::from(is_stuck));
         let stalled = (!failed.is_empty() && !is_stuck)
             .then(|| format!("calls of hosts {failed:?} failed after all faults"));

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 
 use super::users::{KEYS, Kind, Users};
 use crate::histories::Figures;
+use crate::histories::operator::permit_bootstrap;
 
 const ROUNDS: usize = 3;
 /// Time in which every member has saved a confirmed update.
-const SAVED_WITHIN: Duration = Duration::from_millis(400);
+pub(super) const SAVED_WITHIN: Duration = Duration::from_millis(400);
 
 /// Members that can restart. The first `seeds` hosts are the seeds of all.
 pub struct Deployment {
@@ -27,11 +27,12 @@ impl Deployment {
         Deployment::start_all(users, hosts, seeds)
     }
 
-    /// Starts all members, and runs one update.
+    /// Starts all members, and runs one update. With manual bootstrap, an operator permits that first.
     pub fn start_all(users: Users, hosts: usize, seeds: usize) -> Deployment {
         let mut deployment = Deployment { users, seeds: (0..seeds).collect() };
         (0..hosts).for_each(|host| deployment.start(host));
         deployment.users.run_for(Duration::from_secs(5));
+        permit_bootstrap(&mut deployment.users.world, 0);
         deployment.update(0, Duration::from_secs(10));
         deployment
     }
@@ -94,10 +95,8 @@ impl Deployment {
     }
 }
 
-pub fn run(seed: u64, without: Option<LockRule>, trace: bool) -> (Figures, Option<String>) {
+pub fn run(seed: u64, config: Config, trace: bool) -> (Figures, Option<String>) {
     let hosts = [3, 4, 3, 5, 8][(seed % 5) as usize];
-    let mut config = Config::lan();
-    config.locks.without = without;
     let mut deployment = Deployment::new(seed, hosts, 3, config);
     deployment.users.trace = trace;
     for _ in 0..ROUNDS {
@@ -120,6 +119,8 @@ pub fn run(seed: u64, without: Option<LockRule>, trace: bool) -> (Figures, Optio
 
 #[cfg(test)]
 mod tests {
+    use hearsay_locks::types::LockRule;
+
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -244,7 +245,11 @@ mod tests {
 
     #[test]
     fn no_order_of_restarts_undoes_an_update() {
-        let history = |seed, without| run(seed, without, false);
+        let history = |seed, without| {
+            let mut config = Config::lan();
+            config.locks.without = without;
+            run(seed, config, false)
+        };
         let failures = |without| crate::histories::play_without(0..15, 1, without, history).failures;
         assert_eq!(failures(None), []);
         assert_ne!(failures(Some(LockRule::SavedVoters)), []);

@@ -7,6 +7,7 @@ use hearsay_proto::time::Mono;
 use hearsay_proto::{Config, Gossip};
 
 use super::absences::{SECOND, coordinator_first};
+use super::job::Job;
 use super::restarts::Deployment;
 use super::users::{KEYS, Kind, Users};
 use crate::histories::Figures;
@@ -39,6 +40,8 @@ enum Fault {
 struct Case {
     members: usize,
     has_disks: bool,
+    /// An operator bootstraps the locks once.
+    is_manual: bool,
     pace: u32,
     /// Each replacement starts on a new host, before the old member leaves.
     has_surge: bool,
@@ -69,7 +72,9 @@ struct Rollout {
 
 impl Rollout {
     fn new(seed: u64, case: Case) -> Rollout {
-        let mut users = Users::new(seed, case.members * if case.has_surge { 2 } else { 1 }, 0, Config::lan());
+        let mut config = Config::lan();
+        config.locks.is_bootstrap_manual = case.is_manual;
+        let mut users = Users::new(seed, case.members * if case.has_surge { 2 } else { 1 }, 0, config);
         if case.has_disks {
             users.world.add_disks(Duration::from_millis(5));
         }
@@ -234,6 +239,29 @@ impl Rollout {
         self.run_to_tick(self.ticks + 10 * TICKS_PER_SECOND)
     }
 
+    /// Starts the lost host again. Returns whether each member then gets a lock.
+    fn resumes_with_all_directories(&mut self) -> bool {
+        let hosts = 0..self.case.members;
+        for host in hosts.clone() {
+            if !self.deployment.users.world.is_up(host) {
+                self.deployment.start(host);
+            }
+        }
+        let (users, mut job) = (&mut self.deployment.users, Job::default());
+        let deadline = users.world.now + STALL_TIMEOUT;
+        for host in hosts {
+            while !job.is_led_by(users, host) {
+                if users.failure.is_some() || users.world.now >= deadline {
+                    return false;
+                }
+                job.compete(users, host);
+                users.run_for(SECOND / TICKS_PER_SECOND);
+            }
+            job.withdraw(users, host);
+        }
+        true
+    }
+
     /// The limit in `docs/production/quorum.md` that this run has met.
     fn documented_limit(&self) -> Option<&'static str> {
         let Case { members, pace, has_surge, fault, hits_coordinator, .. } = self.case;
@@ -252,7 +280,10 @@ impl Rollout {
 fn run(seed: u64, case: Case) -> (Figures, Option<String>) {
     let mut rollout = Rollout::new(seed, case);
     let has_stalled = rollout.run().is_none();
-    let limit = rollout.documented_limit().filter(|_| has_stalled);
+    let mut limit = rollout.documented_limit().filter(|_| has_stalled);
+    if limit.is_some() && case.is_manual && !rollout.resumes_with_all_directories() {
+        limit = None;
+    }
     let Users { mut figures, failure, world, .. } = rollout.deployment.users;
     limit.into_iter().for_each(|limit| figures.count(limit, 1));
     let failure = failure
@@ -270,8 +301,16 @@ fn cases() -> Vec<Case> {
         for second in 0..=(members as u32 - 1) * pace + FAST_PACE {
             for (has_disks, hits_coordinator) in [(false, false), (false, true), (true, false), (true, true)]
             {
-                let case =
-                    |fault| Case { members, has_disks, pace, has_surge, fault, hits_coordinator, second };
+                let case = |fault| Case {
+                    members,
+                    has_disks,
+                    is_manual: false,
+                    pace,
+                    has_surge,
+                    fault,
+                    hits_coordinator,
+                    second,
+                };
                 cases.extend([Fault::Loss, Fault::Partition, Fault::Pause].map(case));
             }
         }
@@ -279,15 +318,24 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-/// Runs at the slower paces are long, so only every 13th is played: about one for each second, of each kind in turn.
-/// Set `HEARSAY_FULL_SWEEP` to play all.
-#[test]
-fn a_rolling_update_keeps_all_updates_whenever_one_host_is_lost_or_silent() {
-    let (cases, is_full) = (cases(), std::env::var_os("HEARSAY_FULL_SWEEP").is_some());
-    let is_played =
-        |seed: &u64| is_full || cases[*seed as usize].pace == FAST_PACE || seed.is_multiple_of(13);
-    let seeds = (0..cases.len() as u64).filter(is_played);
+/// Plays the cases that `is_sampled` selects by their seeds. Set `HEARSAY_FULL_SWEEP` to play all.
+fn sweep(cases: &[Case], is_sampled: impl Fn(u64) -> bool) {
+    let seeds = (0..cases.len() as u64).filter(|seed| crate::sweep_sample(is_sampled(*seed), true));
     let summary = crate::histories::play(seeds, 1, false, |seed| run(seed, cases[seed as usize]));
     println!("{summary}");
     assert_eq!(summary.failures, []);
+}
+
+/// Runs at the slower paces are long, so only every 13th is played: about one for each second, of each kind in turn.
+#[test]
+fn a_rolling_update_keeps_all_updates_whenever_one_host_is_lost_or_silent() {
+    let cases = cases();
+    sweep(&cases, |seed| cases[seed as usize].pace == FAST_PACE || seed.is_multiple_of(13));
+}
+
+#[test]
+fn with_manual_bootstrap_a_rolling_update_needs_no_operator_if_the_lost_host_returns() {
+    let with_disks = cases().into_iter().filter(|case| case.has_disks);
+    let cases = Vec::from_iter(with_disks.map(|case| Case { is_manual: true, ..case }));
+    sweep(&cases, |seed| seed.is_multiple_of(if cases[seed as usize].pace == FAST_PACE { 5 } else { 47 }));
 }

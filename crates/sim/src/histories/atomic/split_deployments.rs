@@ -1,13 +1,13 @@
 //! A sweep of deployments on three servers, one of which is cut off from each second on, until long after the
 //! deployment (`L30`, `L31`). All members compete for one lock, and run updates.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hearsay_proto::member::Tags;
 use hearsay_proto::{Config, Gossip};
 
 use super::absences::SECOND;
+use super::job::Job;
 use super::restarts::Deployment;
 use super::rolling_updates::{PHASE_TIMEOUT, SHUTDOWN_DELAY_SECONDS, SHUTDOWN_TIMEOUT, TICKS_PER_SECOND};
 use super::users::{KEYS, Kind, Users};
@@ -20,7 +20,6 @@ const AFTERMATH_SECONDS: u32 = 25;
 const READY_SECONDS: u32 = 30;
 /// An update that waits this long after the heal needs an operator.
 const STALL_SECONDS: u32 = 60;
-const JOB: u128 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
@@ -48,6 +47,8 @@ struct Case {
     /// Processes per server.
     workers: usize,
     has_disks: bool,
+    /// An operator bootstraps the locks once.
+    is_manual: bool,
     order: Order,
     /// The time from an exit to the next start.
     restart_seconds: u32,
@@ -72,16 +73,17 @@ struct Run {
     faulty_server: usize,
     /// The hosts whose processes have begun to shut down.
     draining: Vec<usize>,
-    /// Each host's request for [`JOB`], with the number of the process that made it.
-    requests: BTreeMap<usize, (u64, u64)>,
-    has_two_holders: bool,
+    job: Job,
     violations: Vec<String>,
 }
 
 impl Run {
     fn new(seed: u64, case: Case) -> Run {
         let hosts = SERVERS * case.workers;
-        let mut users = Users::new(seed, hosts, 0, Config::lan());
+        let mut config = Config::lan();
+        config.locks.is_bootstrap_manual = case.is_manual;
+        let mut users = Users::new(seed, hosts, 0, config);
+        users.checks_grants = true;
         if case.has_disks {
             users.world.add_disks(Duration::from_millis(5));
         }
@@ -95,8 +97,7 @@ impl Run {
             ticks: 0,
             faulty_server: (coordinator + offset) % SERVERS,
             draining: Vec::new(),
-            requests: BTreeMap::new(),
-            has_two_holders: false,
+            job: Job::default(),
             violations: Vec::new(),
         }
     }
@@ -118,35 +119,12 @@ impl Run {
         }
     }
 
-    /// Lets each member hold or request [`JOB`]. Returns the number of holders.
-    fn compete(&mut self, hosts: &[usize]) -> usize {
-        let mut holders = 0;
-        for &host in hosts {
-            let process = self.users.world.runs(host);
-            let request = self.requests.get(&host).filter(|(of, _)| *of == process).map(|(_, id)| *id);
-            let is_retry_due = self.ticks.is_multiple_of(5 * TICKS_PER_SECOND);
-            let compete = |gossip: &mut Gossip, now| {
-                gossip.attend_locks(now);
-                if request.is_some_and(|request| gossip.holds_lock(now, request)) {
-                    holders += 1;
-                } else if request.is_none() || is_retry_due {
-                    request.into_iter().for_each(|request| gossip.unlock(now, request));
-                    return gossip.lock(now, JOB, SECOND * 60).ok();
-                }
-                request
-            };
-            let request = self.users.world.command(host, compete).flatten();
-            self.requests.extend(request.map(|request| (host, (process, request))));
-        }
-        holders
-    }
-
     fn tick(&mut self) {
         if self.ticks == self.case.second * TICKS_PER_SECOND + 1 {
             self.begin_fault();
         }
         let hosts: Vec<usize> = self.users.world.up().filter(|host| !self.draining.contains(host)).collect();
-        self.has_two_holders |= self.compete(&hosts) > 1;
+        hosts.iter().for_each(|host| self.job.compete(&mut self.users, *host));
         if self.ticks.is_multiple_of(TICKS_PER_SECOND) && !hosts.is_empty() {
             let (host, key) = (hosts[self.users.rng.below(hosts.len())], self.users.rng.below(KEYS.len()));
             self.users.call(host, key, Kind::Change);
@@ -240,8 +218,10 @@ fn play(seed: u64, case: Case) -> (Figures, Option<String>) {
     let mut run = Run::new(seed, case);
     run.users.trace = std::env::var_os("HEARSAY_TRACE").is_some();
     let has_resumed = run.deploy();
-    let (of_groups, of_updates): (Vec<String>, Vec<String>) =
+    let (of_groups, others): (Vec<String>, Vec<String>) =
         run.violations.into_iter().partition(|why| why.contains("beside group"));
+    let (of_locks, of_updates): (Vec<String>, Vec<String>) =
+        others.into_iter().partition(|why| why.contains("held twice") || why.contains("got token"));
     let mut figures = Figures::default();
     let [runs, holders, repeats, operators] = if case.has_disks {
         ["with storage", "two holders with storage", "wrong update with storage", "operator with storage"]
@@ -249,7 +229,7 @@ fn play(seed: u64, case: Case) -> (Figures, Option<String>) {
         ["in memory", "two holders in memory", "wrong update in memory", "operator in memory"]
     };
     figures.count(runs, 1);
-    figures.count(holders, usize::from(run.has_two_holders));
+    figures.count(holders, usize::from(!of_locks.is_empty()));
     figures.count(repeats, usize::from(!of_updates.is_empty()));
     figures.count(operators, usize::from(!has_resumed));
     // Without disks, most seeds that restart together know nothing of the third server.
@@ -258,8 +238,7 @@ fn play(seed: u64, case: Case) -> (Figures, Option<String>) {
     let may_stall = case.is_deaf_coordinator_in_memory() && case.workers > 1 && case.second == 0;
     let failure = (of_groups.into_iter().next())
         .or(run.users.world.checker.failures.first().cloned())
-        .or((run.has_two_holders && !may_split).then(|| "two holders".to_owned()))
-        .or(of_updates.into_iter().find(|_| !may_split))
+        .or(of_locks.into_iter().chain(of_updates).next().filter(|_| !may_split))
         .or((!has_resumed && !may_stall).then(|| "needs an operator".to_owned()));
     (figures, failure.map(|failure| format!("{case:?}: {failure}")))
 }
@@ -274,6 +253,7 @@ fn cases() -> Vec<Case> {
                     let case = |fault| Case {
                         workers,
                         has_disks,
+                        is_manual: false,
                         order,
                         restart_seconds,
                         fault,
@@ -306,18 +286,26 @@ fn a_leaving_voter_stays_until_a_coordinator_that_receives_nothing_is_replaced()
     assert_resumes(|c| c.is_deaf_coordinator_in_memory() && c.second == 0 && c.restart_seconds == 1);
 }
 
-/// Plays every 11th case. Set `HEARSAY_FULL_SWEEP` to play all, or `HEARSAY_TRACE` to seeds such as `8,80` to trace those.
-#[test]
-fn a_deployment_beside_a_split_gives_no_second_holder_and_resumes_after_the_heal() {
-    let (cases, is_full) = (cases(), std::env::var_os("HEARSAY_FULL_SWEEP").is_some());
-    let traced = std::env::var("HEARSAY_TRACE")
-        .ok()
-        .map(|seeds| Vec::from_iter(seeds.split(',').map(|seed| seed.parse::<u64>().unwrap())));
-    let is_played = |seed: &u64| {
-        traced.as_ref().map_or(is_full || seed.is_multiple_of(11), |traced| traced.contains(seed))
+/// Plays one of `stride` cases. Set `HEARSAY_FULL_SWEEP` to play all, or `HEARSAY_TRACE` to seeds such as `8,80` to
+/// trace those.
+fn sweep(cases: &[Case], stride: usize) {
+    let seeds: Vec<u64> = match std::env::var("HEARSAY_TRACE") {
+        Ok(seeds) => seeds.split(',').map(|seed| seed.parse().unwrap()).collect(),
+        Err(_) => (0..cases.len() as u64).step_by(crate::sweep_sample(stride, 1)).collect(),
     };
-    let seeds = (0..cases.len() as u64).filter(is_played);
-    let summary = crate::histories::play(seeds, 1, false, |seed| play(seed, cases[seed as usize]));
+    let summary =
+        crate::histories::play(seeds.into_iter(), 1, false, |seed| play(seed, cases[seed as usize]));
     println!("{summary}");
     assert_eq!(summary.failures, []);
+}
+
+#[test]
+fn a_deployment_beside_a_split_gives_no_second_holder_and_resumes_after_the_heal() {
+    sweep(&cases(), 11);
+}
+
+#[test]
+fn with_manual_bootstrap_no_deployment_beside_a_split_forms_a_second_group_or_needs_an_operator() {
+    let with_disks = cases().into_iter().filter(|case| case.has_disks);
+    sweep(&Vec::from_iter(with_disks.map(|case| Case { is_manual: true, ..case })), 23);
 }

@@ -5,8 +5,8 @@ use hearsay_proto::Config;
 use hearsay_proto::gossip::UpdateRule;
 
 use super::check::Register;
-use super::run_many;
 use super::users::{KEYS, Kind, Step, Users};
+use super::{RunOptions, run_many};
 use crate::histories::Rule;
 
 pub(super) fn secs(seconds: u64) -> Duration {
@@ -32,11 +32,25 @@ pub(super) fn about_to_write(users: &mut Users, host: usize) -> u64 {
 
 #[test]
 fn updates_are_linearizable_under_random_faults() {
-    let summary = run_many(0..20, 1, None, false);
+    let summary = run_many(0..20, 1, RunOptions::default());
     assert_eq!(summary.failures, [], "{summary}");
     let seen =
         ["resolved", "rejected", "in doubt", "kills", "leaves", "pauses", "replacements of all members"];
     assert!(seen.iter().all(|name| summary.figures.of(name) > 0), "{summary}");
+}
+
+#[test]
+fn with_manual_bootstrap_updates_are_linearizable_and_need_no_operator() {
+    let summary = run_many(
+        crate::sweep_sample(0..8, 0..300),
+        1,
+        RunOptions { is_manual: true, ..RunOptions::default() },
+    );
+    assert_eq!(summary.failures, [], "{summary}");
+    assert!(
+        ["resolved", "restarts of most members"].iter().all(|name| summary.figures.of(name) > 0),
+        "{summary}"
+    );
 }
 
 #[test]

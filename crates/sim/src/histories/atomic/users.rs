@@ -13,6 +13,7 @@ use hearsay_proto::time::{Mono, Now};
 use hearsay_proto::{CallError, Config, Event, Gossip};
 
 use super::check::{Register, State};
+use super::grants::{Grants, Request};
 use crate::histories::Figures;
 use crate::histories::groups::Groups;
 use crate::world::World;
@@ -86,6 +87,9 @@ pub struct Users {
     /// For each key the newest version of a call that has resolved.
     confirmed: [Option<Version>; KEYS.len()],
     pub groups: Groups,
+    grants: Grants,
+    /// Whether two holders of a lock or a falling token are a failure. Default: only with manual bootstrap.
+    pub checks_grants: bool,
     /// The hosts that have run out of memory, and so may lack confirmed writes.
     pub full: BTreeSet<usize>,
     /// When a call last resolved, by host and key.
@@ -101,6 +105,7 @@ pub struct Users {
 impl Users {
     /// Starts `members` of `hosts` hosts, each with all of them as seeds.
     pub fn new(seed: u64, hosts: usize, members: usize, config: Config) -> Users {
+        let checks_grants = config.locks.is_bootstrap_manual;
         let mut world = World::new(seed, hosts, config);
         world.locks = true;
         let seeds: Vec<usize> = (0..members).collect();
@@ -114,6 +119,8 @@ impl Users {
             states: BTreeMap::new(),
             confirmed: [None; KEYS.len()],
             groups: Groups::default(),
+            grants: Grants::default(),
+            checks_grants,
             full: BTreeSet::new(),
             resolved_at: BTreeMap::new(),
             resumed: None,
@@ -198,12 +205,17 @@ impl Users {
         self.next_call
     }
 
-    fn lock(&mut self, host: usize, name: &[u8], request: RequestLock) -> Option<u64> {
+    /// Requests a lock, and returns the number of the request.
+    pub(super) fn lock(&mut self, host: usize, name: &[u8], request: RequestLock) -> Option<u64> {
         let lock = |gossip: &mut Gossip, now| {
             gossip.attend_locks(now);
             request(gossip, now, key_of(name), TIMEOUT).ok()
         };
-        self.world.command(host, lock).flatten()
+        let number = self.world.command(host, lock).flatten()?;
+        if self.checks_grants {
+            self.grants.record_request(Request::new(&self.world, host, number), key_of(name));
+        }
+        Some(number)
     }
 
     /// Makes a host reject entries that would enlarge its store, or accept them again.
@@ -271,7 +283,10 @@ impl Users {
         for (_, host, event) in std::mem::take(&mut self.world.lock_events) {
             self.note(|| format!("{host} hears {event:?}"));
             let (request, token) = match event {
-                Event::LockGranted { request, token } => (request, token),
+                Event::LockGranted { request, token } => {
+                    self.check_grant(host, request, token);
+                    (request, token)
+                }
                 Event::UpdateAdvanced { request }
                 | Event::LockLost { request }
                 | Event::LockRefused { request, .. } => (request, 0),
@@ -313,11 +328,17 @@ impl Users {
                 // A caller may learn of a lost lock late, so safety must not depend on that event.
                 _ => (call.step, call.at),
             };
-            if let Some(term) = self.world.gossip(host).and_then(Gossip::locks_term).filter(|_| token > 0)
-                && let Err(why) = self.groups.record_grant(&self.world, term.group)
-            {
-                self.failure = Some(why);
-            }
+        }
+    }
+
+    fn check_grant(&mut self, host: usize, request: u64, token: u64) {
+        if let Some(why) = self.grants.check(&self.world, Request::new(&self.world, host, request), token) {
+            self.failure = Some(why);
+        }
+        if let Some(term) = self.world.gossip(host).and_then(Gossip::locks_term)
+            && let Err(why) = self.groups.record_grant(&self.world, term.group)
+        {
+            self.failure = Some(why);
         }
     }
 

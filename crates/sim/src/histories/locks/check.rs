@@ -40,6 +40,8 @@ pub struct Checker {
     /// Groups that were founded beside another one by members that nobody can tell from the first ones of a
     /// cluster (`L17`).
     pub founded_anew: BTreeSet<u64>,
+    /// Nothing excuses two holders or a falling token, as with `storage` and manual bootstrap.
+    pub is_strict: bool,
     /// Whether a wall clock was set. Tokens of a new group then may be smaller than those of one that
     /// everybody has forgotten (`L11`).
     pub clocks_set: bool,
@@ -71,7 +73,7 @@ impl Checker {
         // A group is founded, or goes on without voters that have ended, while another one works out of its
         // sight.
         let begins = !self.terms.contains_key(&(term.group, term.number - 1));
-        if begins && others_decide {
+        if begins && others_decide && !self.is_strict {
             self.apart = true;
             self.heirs.remove(&term.group);
         }
@@ -120,8 +122,11 @@ impl Checker {
             return self.fail(now, format!("host {host} got a lock for the unknown request {request}"));
         };
         self.granted.push((now, host, request));
-        let newest = self.newest.entry(key).or_default();
-        *newest = token.max(*newest);
+        let newest = self.newest.get(&key).copied().unwrap_or(0);
+        self.newest.insert(key, token.max(newest));
+        if self.is_strict && token <= newest {
+            self.fail(now, format!("key {key} got token {token} after {newest}"));
+        }
         let root = self.root(group);
         let new = Holding { host, request, token, group, paused: false };
         let is_excused = |other: &Holding| {

@@ -14,6 +14,7 @@ use hearsay_proto::{Config, Event, Gossip};
 use super::check::Checker;
 use crate::histories::Figures;
 use crate::histories::groups::{Groups, working_groups};
+use crate::histories::operator::permit_bootstrap;
 use crate::world::World;
 
 /// A random time between these, in ms.
@@ -57,6 +58,8 @@ pub struct Cluster {
     disks: Option<Duration>,
     /// How likely a process starts with an empty disk, if it had one.
     pub forgets: f64,
+    /// Whether a process has started with an empty disk in place of its host's earlier one.
+    pub has_lost_disk: bool,
     /// When a process was last killed.
     pub killed: Option<Mono>,
     /// The seeds of all processes that start; `None` for all other hosts.
@@ -102,6 +105,7 @@ impl Cluster {
             }
         }
         let check: Rc<RefCell<Checker>> = Rc::default();
+        check.borrow_mut().is_strict = config.locks.is_bootstrap_manual;
         let every = Duration::from_micros(config.locks.blocked_max.min(3_600_000_000) / 8);
         Cluster {
             world,
@@ -120,6 +124,7 @@ impl Cluster {
             lost: Vec::new(),
             disks: None,
             forgets: 0.0,
+            has_lost_disk: false,
             killed: None,
             seeds: None,
             has_disjoint_seeds: false,
@@ -165,6 +170,7 @@ impl Cluster {
         {
             self.note(|| format!("{host} loses its disk"));
             self.world.empty_disk(host, latency);
+            self.has_lost_disk |= self.world.runs(host) > 0;
         }
         self.note(|| format!("{host} starts"));
         // As in the manual, the seeds of all members are the same and may name the member itself.
@@ -175,6 +181,30 @@ impl Cluster {
         }
         self.world.start_with(host, &seeds, tags);
         self.look();
+    }
+
+    /// With manual bootstrap, runs `hearsay bootstrap-locks` against the first host.
+    pub fn bootstrap_manually(&mut self) {
+        const KEY: LockKey = 99;
+        const TIMEOUT: Duration = Duration::from_secs(60);
+        if !self.world.config.locks.is_bootstrap_manual {
+            return;
+        }
+        self.run_for(Duration::from_secs(5));
+        permit_bootstrap(&mut self.world, 0);
+        let request = self.lock(0, KEY, TIMEOUT);
+        let is_granted = |c: &Cluster| !c.check.borrow().granted.is_empty();
+        self.run_up_to(TIMEOUT, Duration::from_millis(100), is_granted);
+        match request.filter(|_| is_granted(self)) {
+            Some(request) => self.release(0, request),
+            None => {
+                _ = self
+                    .check
+                    .borrow_mut()
+                    .failure
+                    .get_or_insert("the operator's bootstrap failed".to_owned())
+            }
+        }
     }
 
     /// Changes the seeds as a DNS record does: new processes get them, and running ones at their next lookup.

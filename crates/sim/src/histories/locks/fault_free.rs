@@ -225,17 +225,22 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     config.locks.blocked_max = [1_000_000, 30_000_000][rng.below(2)];
     small_tables(&mut config, &mut rng);
     config.locks.without = options.without;
+    config.locks.is_bootstrap_manual = options.is_manual;
     let mut c = Cluster::new(rng.u64(), hosts, config, true);
+    if options.is_manual {
+        c.add_disks(Duration::from_millis(5));
+    }
     c.trace = options.trace;
     c.world.network.delay = Duration::from_micros([100, 1_500, 10_000, 45_000][rng.below(4)]);
     c.world.network.delay_deviation = c.world.network.delay / 4;
-    if rng.chance(0.4) {
+    if rng.chance(0.4) && !options.is_manual {
         meet(&mut c, &mut rng);
     } else {
         for host in 0..hosts {
             c.start(host);
             c.run_for(between(&mut rng, 0, 1_000));
         }
+        c.bootstrap_manually();
     }
     if !c.has_failed() {
         check(&mut c, &mut rng, 12);

@@ -27,6 +27,9 @@ pub struct RunOptions {
     /// Prints each step.
     pub trace: bool,
     pub kind: Kind,
+    /// All members have `storage` and `locks.bootstrap: 'manual'`, and an operator bootstraps once. Only
+    /// [`Kind::Random`] and [`Kind::Maintenance`] support it.
+    pub is_manual: bool,
 }
 
 /// Which histories to run.
@@ -45,6 +48,8 @@ pub enum Kind {
     Exits,
     /// Restarts of all seeds together.
     Seeds,
+    /// Restarts, moves and rollouts of servers, some of them beside a partition.
+    Maintenance,
 }
 
 pub fn hold_for(rng: &mut Rng) -> Duration {
@@ -378,6 +383,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     small_tables(&mut config, &mut rng);
     config.locks.blocked_max = [2_000_000, 30_000_000][rng.below(2)];
     config.locks.without = options.without;
+    config.locks.is_bootstrap_manual = options.is_manual;
     let mut c = Cluster::new(rng.u64(), hosts, config, true);
     c.trace = options.trace;
     c.zones = super::cluster::zones_of(seed);
@@ -388,18 +394,26 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     if seed % 4 == 1 {
         c.world.network.draw_regions(seed);
     }
-    let disks = rng.chance(0.5);
+    let disks = rng.chance(0.5) || options.is_manual;
     if disks {
         c.add_disks(Duration::from_millis([1, 20, 300][rng.below(3)]));
-        c.forgets = [0.0, 0.2, 0.5][rng.below(3)];
+        c.forgets = if options.is_manual { [0.0, 0.0, 0.3] } else { [0.0, 0.2, 0.5] }[rng.below(3)];
     }
     let (rolls, drifts) = (rng.chance(0.2), rng.chance(0.25));
     let swaps = hosts >= 6 && rng.chance(0.3);
     let faults = 5 + rng.below(20);
     c.hold_for = Some(hold_for);
-    for host in 0..if swaps { 3 } else { hosts } {
+    for host in 0..if swaps && !options.is_manual { 3 } else { hosts } {
         c.start(host);
         c.run_for(Duration::from_millis(rng.below(500) as u64));
+    }
+    c.bootstrap_manually();
+    if swaps && options.is_manual {
+        // The bootstrap has needed most of the seeds.
+        for host in 3..hosts {
+            c.leave(host);
+            c.run_up_to(Duration::from_secs(20), Duration::from_secs(1), |c| !c.world.is_up(host));
+        }
     }
     if hosts == 3 && rng.chance(0.2) {
         c.hold_for = None;
@@ -441,11 +455,17 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
 }
 
 /// Ends all faults. Then each living member must soon get a lock for a key of its own, unless too many voters
-/// were lost without a proof. Returns the time until all had one.
+/// were lost without a proof. With manual bootstrap, all hosts return, and only a lost disk excuses a wait.
+/// Returns the time until all had a lock.
 pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
     heal(c);
     c.world.network.loss = Loss::Independent(0.01);
     c.run_for(Duration::from_secs(6));
+    let is_manual = c.world.config.locks.is_bootstrap_manual;
+    if is_manual {
+        c.forgets = 0.0;
+        start_missing(c, 1.0);
+    }
     if c.living().is_empty() {
         c.start(0);
     }
@@ -470,6 +490,21 @@ pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
     if waits.is_empty() {
         return Some(last.since(healed));
     }
+    let is_excused = if is_manual {
+        c.has_lost_disk && waits.iter().all(|(host, _)| reports_no_locks(&c.world, *host))
+    } else {
+        has_lost_voters(c, &waits)
+    };
+    if !is_excused {
+        let known = Vec::from_iter(c.world.members().filter_map(|(_, gossip)| gossip.locks_term()));
+        let failure = format!("no lock for {waits:?} within 90 s; terms {known:?}; {}", c.states());
+        c.check.borrow_mut().failure.get_or_insert(failure);
+    }
+    None
+}
+
+/// Whether too few voters or seeds are running for the requests in `waits`, each of which is a host and a number.
+fn has_lost_voters(c: &mut Cluster, waits: &BTreeSet<(usize, u64)>) -> bool {
     let ids = c.ids();
     let known: Vec<Term> = c.world.members().filter_map(|(_, gossip)| gossip.locks_term().cloned()).collect();
     let decide = |voters: &[MemberId], coordinator: MemberId| {
@@ -499,10 +534,5 @@ pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
         waits.iter().all(|(host, _)| reports(host) || coordinator_of(*host).is_some_and(reports));
     let few = is_first && needs_hosts && is_reported;
     c.figures.count("excused by a reported wait for the first lock", usize::from(few));
-    if !few && !awaits_lost && (known.is_empty() || known.iter().any(can)) {
-        let seen = c.states();
-        let failure = format!("no lock for {waits:?} within 90 s; terms {known:?}; {seen}");
-        c.check.borrow_mut().failure.get_or_insert(failure);
-    }
-    None
+    few || awaits_lost || !known.is_empty() && !known.iter().any(can)
 }

@@ -20,6 +20,7 @@ pub use cluster::Cluster;
 pub(super) use history::hold_for;
 pub use history::{Kind, RunOptions, run};
 
+use crate::histories::atomic::maintenance;
 use crate::histories::{Summary, play_without};
 
 /// Runs the histories of these seeds on `threads` threads.
@@ -32,6 +33,7 @@ pub fn run_many(seeds: Range<u64>, threads: usize, options: &RunOptions) -> Summ
             Kind::Foundings => founding::run(seed, options),
             Kind::Exits => exits::run(seed, options),
             Kind::Seeds => seeds::run(seed, options),
+            Kind::Maintenance => maintenance::run(seed, options),
             Kind::Terms => terms::run(seed, options),
         }
     })

@@ -24,6 +24,12 @@ fn locks_stay_exclusive_in_random_histories() {
     assert_eq!(failures(Kind::Random, 0..24, None), []);
 }
 
+#[test]
+fn with_manual_bootstrap_locks_stay_exclusive_and_resume_once_all_directories_are_back() {
+    let options = RunOptions { is_manual: true, ..RunOptions::default() };
+    assert_eq!(run_many(crate::sweep_sample(0..12, 0..300), 1, &options).failures, []);
+}
+
 /// Only a member that waits for no saved voter has the address at which one of them was replaced (`L31`).
 #[test]
 fn an_initiator_learns_the_addresses_of_the_saved_voters_from_its_peers() {
@@ -31,7 +37,7 @@ fn an_initiator_learns_the_addresses_of_the_saved_voters_from_its_peers() {
 }
 
 fn failures(kind: Kind, seeds: Range<u64>, without: Option<LockRule>) -> Vec<(u64, String)> {
-    run_many(seeds, 1, &RunOptions { without, kind, trace: false }).failures
+    run_many(seeds, 1, &RunOptions { without, kind, ..RunOptions::default() }).failures
 }
 
 #[test]
