@@ -2,7 +2,7 @@ import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import { createSteadyCluster, LONG_LEASES } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Long enough for a busy machine. Passing tests never wait for it. */
@@ -46,12 +46,12 @@ test('every member, the HTTP API and hearsay locks list the voters with the coor
 })
 
 test('voters are rebalanced until each of three zones has one', async (t) => {
-  await using members = await createSteadyCluster(5)
+  await using members = await createSteadyCluster(5, LONG_LEASES)
   const [a] = members.clusters as [Cluster]
   await a.lock('job', () => {}, { timeoutMs })
   await until(() => a.voters().length === 5)
   await Promise.all(members.clusters.map((cluster, n) => cluster.updateTags({ zone: [...'aaabc'][n] })))
-  await until(() => names(a).join() === 'm0,m3,m4')
+  await until(() => members.clusters.every((cluster) => names(cluster).join() === 'm0,m3,m4'))
   for (const cluster of members.clusters)
     t.true(await cluster.lock('job', ({ valid }) => valid, { timeoutMs }))
 })
