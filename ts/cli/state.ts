@@ -1,4 +1,5 @@
 import { plain, plainJson, plainLines } from '../common/plain.js'
+import { TTL_MAX_MS } from '../common/ttl.js'
 import { findInexactNumber } from '../operation/http/numbers.js'
 import { CommandFailed, parseDuration, UsageError } from './args.js'
 import { pathWithSegment } from './client.js'
@@ -35,9 +36,6 @@ export function readValue(text: string, args: Context['args']): unknown {
     `the number ${inexact} would be stored as ${Number(inexact)}: write it as a string, "${inexact}"`,
   )
 }
-
-/** Maximum TTL of a key. */
-const TTL_MAX_MS = 31_536_000_000_000
 
 /** The `--string` option, for all commands that take a value. */
 export const STRING_OPTION = {

@@ -6,6 +6,7 @@ import { attempt, callAddon, throwIfAborted } from '../common/errors.js'
 import { isLive } from '../common/member.js'
 import { either, isAnything, isString, listOf, oneOf, recordOf } from '../common/shapes.js'
 import { after, performance, sleep } from '../common/timers.js'
+import { TTL_MAX_MS } from '../common/ttl.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
 import type { PeerView } from '../members/peer-view.js'
 import { Inbound } from '../messages/inbound.js'
@@ -20,7 +21,7 @@ import { checkKey } from './lock.js'
 import type { ClusterRing } from './ring.js'
 
 const claimOptions = object({
-  ttlMs: integer(1, 31_536_000_000_000),
+  ttlMs: integer(1, TTL_MAX_MS),
   minMembers: integer(1, 65_535),
   timeoutMs,
   signal,

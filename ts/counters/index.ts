@@ -11,6 +11,7 @@ import { HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
 import { epochMs } from '../common/timers.js'
+import { TTL_MAX_MS } from '../common/ttl.js'
 import { exposedBy, setExposed } from '../state/exposed.js'
 import { ClusterCounters } from './counters.js'
 import type { Counters, CountersCluster, CountersOptions } from './types.js'
@@ -18,7 +19,7 @@ import type { Counters, CountersCluster, CountersOptions } from './types.js'
 export type { Counters, CountersCluster, CountersOptions } from './types.js'
 
 const checkName = only<string>('a string of 1 to 55 bytes', (name) => name !== '' && fitsUtf8(name, 55))
-const checkOptions = object({ expose: boolean, ttlMs: integer(1, 31_536_000_000_000) })
+const checkOptions = object({ expose: boolean, ttlMs: integer(1, TTL_MAX_MS) })
 
 const openSets = perProcess(
   'open counters',

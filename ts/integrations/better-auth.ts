@@ -11,6 +11,7 @@ import { attempt } from '../common/errors.js'
 import { isString } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { applicationEpochMs } from '../common/timers.js'
+import { TTL_MAX_MS } from '../common/ttl.js'
 import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
@@ -82,7 +83,6 @@ const REVOCATION_PREFIX = 'revoked-sessions-before-'
 const DPOP_PROOF_PREFIX = 'dpop-proof:'
 /** The default window of better-auth's rate limits. */
 const DEFAULT_WINDOW_SECONDS = 10
-const TTL_MAX_MS = 31_536_000_000_000
 
 const checkOptions = object({
   name: text,

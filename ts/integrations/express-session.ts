@@ -11,6 +11,7 @@ import { integer, object, text, wrongArgument } from '../common/check.js'
 import { messageOf } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import { nextTick } from '../common/timers.js'
+import { TTL_MAX_MS } from '../common/ttl.js'
 import { FirstUse } from '../first-use.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import type { SessionCookie } from './common/sessions/stored.js'
@@ -63,7 +64,7 @@ const Store: new () => SessionStore = session.Store
 
 const checkOptions = object({
   name: text,
-  ttlMs: integer(1, 31_536_000_000_000),
+  ttlMs: integer(1, TTL_MAX_MS),
   timeoutMs: integer(1, 60_000),
   quota: checkQuota,
 })

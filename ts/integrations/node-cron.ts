@@ -14,6 +14,7 @@ import { DRAINING_TAG } from '../common/member.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
 import { performance, sleep } from '../common/timers.js'
+import { TTL_MAX_MS } from '../common/ttl.js'
 import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 import { internalsOf } from '../internals.js'
@@ -24,7 +25,6 @@ import { hostNumber, optionalTimeoutMs } from './common/host-number.js'
  * behind by less than this cannot repeat the run.
  */
 const CLAIM_TTL_MS = 3_600_000
-const CLAIM_TTL_MAX_MS = 31_536_000_000_000
 /**
  * How long a draining server leaves a run to the other servers, whose clocks may be behind. It must stay well
  * below the 5 s for which a background task of node-cron waits.
@@ -143,7 +143,7 @@ function createCoordinator<S extends SchemaShape>(
   return {
     async shouldRun(key, lease) {
       if (internals.isClosing) return false
-      const leaseMs = hostNumber(lease, 'distributedLease', { max: CLAIM_TTL_MAX_MS })
+      const leaseMs = hostNumber(lease, 'distributedLease', { max: TTL_MAX_MS })
       const ttlMs = Math.max(Math.ceil(leaseMs), CLAIM_TTL_MS)
       const wasRunning = isRunning(cluster)
       undecidedRuns++

@@ -18,6 +18,7 @@ import type { Cache } from '../cache/types.js'
 import { fitsUtf8, notPromise } from '../common/check.js'
 import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
+import { TTL_MAX_MS } from '../common/ttl.js'
 import { FirstUse, isNextBuild } from '../first-use.js'
 import { fallbacksOf } from '../internals.js'
 import { processMember } from '../lazy-cluster.js'
@@ -43,8 +44,6 @@ import {
  * evicted.
  */
 const DEFAULT_TTL_MS = 31_536_000_000
-/** Maximum TTL in the shared state. */
-const TTL_MAX_MS = 31_536_000_000_000
 /** Maximum length of a key in the shared state, in bytes, including the namespace prefix. */
 const STATE_KEY_BYTES_MAX = 512
 /** Maximum length of a key in a cache, in characters. */

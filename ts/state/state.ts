@@ -28,6 +28,7 @@ import { perProcess } from '../common/per-process.js'
 import type { KeyOf, KeyUnder, NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
 import { Stream } from '../common/stream.js'
 import type { Telemetry } from '../common/telemetry.js'
+import { TTL_MAX_MS } from '../common/ttl.js'
 import { type LoopOptions, signal, timeoutMs, type WaitOptions, waitShape } from '../common/wait.js'
 import type { Lagged } from '../members/events.js'
 import type { NativeCluster } from '../native.js'
@@ -59,8 +60,6 @@ const WATCH_BUFFER_MAX = 1_024
  * means that there is a next page.
  */
 const MORE_ENTRIES_MARKER = 1
-/** @internal The longest TTL: 1,000 years. */
-export const TTL_MAX_MS = 31_536_000_000_000
 
 /** Options of `state.set`. */
 export interface WriteOptions extends FenceOptions {

@@ -30,6 +30,7 @@ import {
   type Shape,
 } from '../../common/shapes.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
+import { TTL_MAX_MS } from '../../common/ttl.js'
 import { FirstUse } from '../../first-use.js'
 import { fallbacksOf, limitReporterOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
@@ -143,9 +144,6 @@ export interface PersistenceOptions {
    */
   quota?: Quota | undefined
 }
-
-/** Maximum TTL in the shared state. */
-const KEEP_MAX_MS = 31_536_000_000_000
 
 const limit: Check<number> = (value, path) =>
   value === Number.POSITIVE_INFINITY ? value : integer(1, 10_000_000_000_000)(value, path)
@@ -310,7 +308,7 @@ export class HearsayPersistence {
       for (const cause of Object.keys(DROP_WARNINGS)) countDropped(cluster, cause, 0)
       return space
     })
-    this.#keepMs = Math.ceil(hostNumber(keepMs, 'keepMs', { min: 1, max: KEEP_MAX_MS }))
+    this.#keepMs = Math.ceil(hostNumber(keepMs, 'keepMs', { min: 1, max: TTL_MAX_MS }))
     this.#sessionMs = sessionMs
     this.#subscriptionsMax = subscriptionsMax
     this.#queueSizes = new QueueSizes(queueMax, queueBytesMax)

@@ -1,4 +1,5 @@
 import { notPromise } from '../../common/check.js'
+import { TTL_MAX_MS } from '../../common/ttl.js'
 import { hostNumber, numberOrDefault, optionalTimeoutMs } from '../common/host-number.js'
 
 /** Options of the rate limit stores. */
@@ -21,8 +22,6 @@ export interface RateLimitOptions {
   keysMax?: number | undefined
 }
 
-/** A thousand years. The end of a longer window might not be a valid date. */
-const WINDOW_MAX_MS = 31_536_000_000_000
 /** The default window of express-rate-limit and of @fastify/rate-limit. NestJS has none. */
 export const DEFAULT_WINDOW_MS = 60_000
 
@@ -42,14 +41,14 @@ export function checkOptions(options: RateLimitOptions): {
 
 /** Converts the length of a host's window to milliseconds. Throws `ERR_HEARSAY_OPTION` if it is not numeric. */
 export const windowMsOf = (value: unknown, name: string): number =>
-  hostNumber(value, name, { max: WINDOW_MAX_MS })
+  hostNumber(value, name, { max: TTL_MAX_MS })
 
 /**
  * Like {@link windowMsOf}, where an error would not stop the server's start, and so would fail every request. An
  * invalid window gets the default and a warning.
  */
 export const windowMsOrDefault = (value: unknown, name: string): number =>
-  numberOrDefault(value ?? Number.NaN, name, DEFAULT_WINDOW_MS, WINDOW_MAX_MS)
+  numberOrDefault(value ?? Number.NaN, name, DEFAULT_WINDOW_MS, TTL_MAX_MS)
 
 /** Converts a host's limit to the number that the host compares hits with. No count exceeds `NaN`. */
 export function limitOf(value: unknown): number {

@@ -4,6 +4,7 @@ import type { AnyCluster } from '../../../any-cluster.js'
 import { JsonText } from '../../../common/codec.js'
 import { attempt, callAddon } from '../../../common/errors.js'
 import { isString } from '../../../common/shapes.js'
+import { TTL_MAX_MS } from '../../../common/ttl.js'
 import type { Inbound } from '../../../messages/inbound.js'
 import { hostOf, type State } from '../../../state/state.js'
 import {
@@ -13,7 +14,6 @@ import {
   isStoredSession,
   type Rank,
   type StoredSession,
-  TTL_MAX_MS,
 } from './stored.js'
 
 /** State key prefixes for sessions, and for the markers of destroyed sessions and replaced generations. */

@@ -4,7 +4,6 @@ import { show } from '../../../common/check.js'
 import { HearsayError } from '../../../common/errors.js'
 import { applicationEpochMs, epochMs } from '../../../common/timers.js'
 
-export const TTL_MAX_MS = 31_536_000_000_000
 /** A smaller difference between the two clocks can be the time between their readings. */
 const FAKE_DATE_MIN_MS = 100
 /** express-session derives `originalMaxAge` from two readings of the clock, so it can shrink with each request. */
