@@ -1,4 +1,4 @@
-// Handlers that call back into the adapter. The Redis adapter survives all of these, and the in-memory one none.
+// Handlers that call back into the adapter. The Redis adapter survives all of these, and the in-memory one few.
 import { once } from 'node:events'
 import test, { type ExecutionContext } from 'ava'
 import type { Namespace } from 'socket.io'
@@ -145,4 +145,47 @@ test('the callback of serverSideEmit can repeat the call until another server an
   ;(await starting).io.on('ping', (answer) => answer('pong'))
   await until(() => answers.length > 0)
   t.deepEqual(answers, ['pong'])
+})
+
+test('commands of a create-room handler that spare the new room precede its emits', async (t) => {
+  const [a] = await start(t, 1)
+  const owner = await ChatUser.connect(t, a, 'lobby')
+  const admin = await ChatUser.connect(t, a, 'admins')
+  const banned = await ChatUser.connect(t, a, 'banned')
+  a.io.of('/').adapter.on('create-room', (room) => {
+    if (room !== 'game') return
+    a.io.in('game').disconnectSockets()
+    a.io.in('banned').disconnectSockets()
+    a.io.in('lobby').socketsLeave('lobby')
+    a.io.in('admins').socketsJoin('game')
+    for (const to of ['banned', 'lobby', 'game']) a.io.to(to).emit('mail', to)
+    a.io.emit('mail', 'all')
+  })
+  owner.remote.join('game')
+  await until(() => admin.mail.includes('all') && owner.mail.includes('all') && !banned.socket.connected)
+  t.deepEqual([owner.mail, admin.mail, banned.mail], [['all'], ['game', 'all'], []])
+  t.true(owner.remote.rooms.has('game'))
+})
+
+test('a create-room handler can disconnect the socket that creates the room', async (t) => {
+  const [a] = await start(t, 1)
+  const { remote } = await ChatUser.connect(t, a)
+  const { adapter } = a.io.of('/')
+  adapter.on('create-room', () => a.io.disconnectSockets())
+  remote.join('game')
+  t.deepEqual([remote.connected, adapter.rooms.size, adapter.sids.size], [false, 0, 0])
+})
+
+test("a join keeps the application's wrapper of a socket's _onclose", async (t) => {
+  const [a] = await start(t, 1)
+  const { remote } = await ChatUser.connect(t, a)
+  const close = remote._onclose.bind(remote)
+  const reasons: string[] = []
+  remote._onclose = (reason) => {
+    reasons.push(reason)
+    return close(reason)
+  }
+  remote.join('game')
+  remote.disconnect()
+  t.deepEqual(reasons, ['server namespace disconnect'])
 })

@@ -445,6 +445,29 @@ test('cleanupEmptyChildNamespaces removes an adopted namespace that no client co
   t.deepEqual([...io._nsps.keys()], ['/', '/doc-of-the-application'])
 })
 
+/** Older versions of Socket.IO do not list the clients that are in a middleware. */
+const testWithPendingClients = '_preConnectSockets' in new Server().sockets ? test : test.skip
+
+testWithPendingClients('an adopted namespace stays while a client is in its middleware', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const { io } = await server(t, createAdapter(b, PATIENT), {
+    cleanupEmptyChildNamespaces: true,
+    connectionStateRecovery: { maxDisconnectionDuration: 50 },
+  })
+  io.of(/^\/doc-/).use(() => {})
+  // A real client could arrive after the namespace's removal.
+  const visitor = { conn: { readyState: 'open', protocol: 4 }, request: { headers: {}, connection: {} } }
+  io.on('new_namespace', (namespace) => {
+    if (namespace.name === '/doc-visited') void namespace._add(visitor as never, {}, () => {})
+  })
+  await a
+    .namespace('socket.io', { codec: values })
+    .request(b.self.name, 'adopt', ['/doc-visited', '/doc-unused'], { timeoutMs: 60_000 })
+  await until(() => !io._nsps.has('/doc-unused'))
+  t.deepEqual([...io._nsps.keys()], ['/', '/doc-visited'])
+})
+
 test('a server opens no namespace for another that a function parent may guard, or that was only cleaned up', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]

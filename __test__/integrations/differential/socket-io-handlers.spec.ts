@@ -187,7 +187,7 @@ test.serial('handlers see the same order of events as without an adapter', async
           rooms: ['a', 'b', 'new'],
           methods: [...COMMANDS, 'emit', 'emit', 'fetchSockets'],
           isLocal: [false, false, true],
-          // Difference: the commands of this handler wait until the room has its first socket.
+          // Difference: this handler's commands wait if they remove a socket from the new room.
           allows: (handler) => handler !== 'create-room',
         })
         const [actual, expected] = await Promise.all(servers.map((io) => observeOrder(io, `/${n}`, round)))

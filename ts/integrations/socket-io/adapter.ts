@@ -210,7 +210,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   override emit(event: string | symbol, ...args: unknown[]): boolean {
     if (event !== 'create-room') return super.emit(event, ...args)
-    return this.#clients.announceRoom(() => super.emit(event, ...args))
+    return this.#clients.announceRoom(args[0] as Room, () => super.emit(event, ...args))
   }
 
   get isClosing(): boolean {
@@ -280,7 +280,10 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (!this.nsp.server.opts.cleanupEmptyChildNamespaces) return
     after(delayMs, () => {
       if (this.isClosing || this.#hasHadClients) return
-      if (this.recovery?.hasSessions) this.#removeIfUnusedAfter(UNUSED_CHECK_INTERVAL_MS)
+      // Older versions of Socket.IO do not list the clients that are in a middleware.
+      const hasConnectingClients = this.nsp._preConnectSockets?.size > 0
+      if (hasConnectingClients || this.recovery?.hasSessions)
+        this.#removeIfUnusedAfter(UNUSED_CHECK_INTERVAL_MS)
       else this.nsp._remove(NO_SOCKET)
     }).unref()
   }

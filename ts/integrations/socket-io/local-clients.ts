@@ -25,14 +25,20 @@ const inMemory = Adapter.prototype as unknown as Pick<Adapter, 'addAll' | 'delAl
 /** The sockets whose `disconnecting` has begun. Socket.IO counts them as connected until it emits `disconnect`. */
 const closing = new WeakSet<LocalSocket>()
 
-/** Replaces a socket's `_onclose`, which would run the `disconnecting` handlers again if one of them led back to it. */
-function closeOnce(this: LocalSocket, ...reason: unknown[]): void {
-  if (closing.has(this)) return
-  closing.add(this)
-  try {
-    Object.getPrototypeOf(this)._onclose.apply(this, reason)
-  } finally {
-    closing.delete(this)
+/** The sockets whose `_onclose` is wrapped. */
+const guarded = new WeakSet<LocalSocket>()
+
+/** Wraps a socket's `_onclose`, which would run the `disconnecting` handlers again if one of them led back to it. */
+function preventNestedClose(socket: LocalSocket): void {
+  const close = socket._onclose
+  socket._onclose = (...reason) => {
+    if (closing.has(socket)) return
+    closing.add(socket)
+    try {
+      close.apply(socket, reason)
+    } finally {
+      closing.delete(socket)
+    }
   }
 }
 
@@ -48,7 +54,8 @@ export class LocalClients {
   readonly #adapter: Adapter
   /** How many joins and commands are in progress, one inside the other. */
   #depth = 0
-  #roomsInCreation = 0
+  /** The rooms whose `create-room` handlers are running. A leave would delete them, because they are still empty. */
+  readonly #newRooms: Room[] = []
   /** The IDs of the sockets that are leaving all their rooms. */
   readonly #leavingAll = new Set<string>()
   readonly #waiting: (() => void)[] = []
@@ -57,9 +64,11 @@ export class LocalClients {
     this.#adapter = adapter
   }
 
-  /** Call it when a socket connects. */
+  /** Call it when a socket connects. Further calls have no effect. */
   add(socket: LocalSocket): void {
-    socket._onclose = closeOnce
+    if (guarded.has(socket)) return
+    guarded.add(socket)
+    preventNestedClose(socket)
   }
 
   join(id: string, rooms: Set<Room>): void {
@@ -80,13 +89,13 @@ export class LocalClients {
     }
   }
 
-  /** Runs the `create-room` handlers. Their commands wait, because a leave would delete the still empty room. */
-  announceRoom(emit: () => boolean): boolean {
-    this.#roomsInCreation++
+  /** Runs the `create-room` handlers of a room. */
+  announceRoom(room: Room, emit: () => boolean): boolean {
+    this.#newRooms.push(room)
     try {
       return emit()
     } finally {
-      this.#roomsInCreation--
+      this.#newRooms.pop()
     }
   }
 
@@ -102,20 +111,28 @@ export class LocalClients {
   delSockets(opts: BroadcastOptions, rooms: Room[]): void {
     const left = [...rooms]
     this.#command(opts, (socket) => {
-      for (const room of left) socket.leave(room)
+      for (const room of left) {
+        if (this.#newRooms.includes(room)) this.#waiting.push(() => socket.leave(room))
+        else socket.leave(room)
+      }
     })
   }
 
   disconnectSockets(opts: BroadcastOptions, close: boolean): void {
     this.#command(opts, (socket) => {
-      if (!closing.has(socket)) socket.disconnect(close)
+      if (closing.has(socket)) return
+      if (this.#isJoiningNewRoom(socket)) this.#waiting.push(() => socket.disconnect(close))
+      else socket.disconnect(close)
     })
+  }
+
+  #isJoiningNewRoom({ id }: LocalSocket): boolean {
+    return this.#newRooms.some((room) => this.#adapter.sids.get(id)?.has(room))
   }
 
   #command(opts: BroadcastOptions, visit: (socket: LocalSocket) => void): void {
     const run = (): void => inMemory.apply.call(this.#adapter, opts, visit)
-    const isUnsafe = this.#roomsInCreation > 0 || this.#depth >= NESTED_COMMANDS_MAX
-    if (isUnsafe || this.#waiting.length > 0) this.#waiting.push(run)
+    if (this.#depth >= NESTED_COMMANDS_MAX || this.#waiting.length > 0) this.#waiting.push(run)
     else this.#change(run)
   }
 
