@@ -3,7 +3,7 @@
 import { availableParallelism } from 'node:os'
 
 /** The files that take minutes. They start first, so that the short files run beside them. */
-const LONG = /[\\/](netns|quorum|regions|idle|trials|scenes|page|install)\.spec\./
+const LONG = /[\\/](netns|quorum|quorum-faults|regions|idle|trials|scenes|page|install)\.spec\./
 
 /** @type {(file: string) => number} */
 const rank = (file) => (LONG.test(file) ? 0 : 1)

@@ -22,6 +22,7 @@ const REBOOT_MS = 20_000
 
 export const SETUPS: Setup[] = [
   ...[1, 2, 3].flatMap((hosts) => [false, true].map((storage) => ({ hosts, storage }))),
+  { hosts: 3, storage: true, isManual: true },
 ]
 
 const ONE_HOST = SETUPS.filter(({ hosts }) => hosts === 1)

@@ -19,7 +19,7 @@ export interface View extends Data {
   members: number
   /** The status of each voter. */
   voters: string[]
-  problems: { code: string; message: string; member?: string | undefined }[]
+  problems: { code: string; message: string; remedy: string; member?: string | undefined }[]
 }
 
 const PATIENCE_MS = 60_000
@@ -58,7 +58,9 @@ answer({
     isCoordinator: cluster.voters().some(({ id, coordinator }) => coordinator && id === cluster.self.id),
     members: cluster.size,
     voters: cluster.voters().map(({ status }) => status),
-    problems: cluster.health().problems.map(({ code, message, member }) => ({ code, message, member })),
+    problems: cluster
+      .health()
+      .problems.map(({ code, message, remedy, member }) => ({ code, message, remedy, member })),
   }),
   /** Returns the fencing token, or the error. */
   lock: (timeoutMs: number): Promise<number | string> =>

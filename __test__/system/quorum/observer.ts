@@ -188,11 +188,12 @@ async function followRemedy(
     await deployment.repair()
     return 'repair'
   }
-  if (problem.code === 'updates-waiting') {
+  const needsGroup = problem.code === 'locks-not-bootstrapped'
+  if (problem.code === 'updates-waiting' || (needsGroup && problem.member !== undefined)) {
     await worker.call('forceLeave', problem.member)
     return 'force-leave'
   }
-  if (problem.code === 'locks-not-bootstrapped') {
+  if (needsGroup && !problem.remedy.includes('hearsay recover')) {
     await deployment.bootstrapLocks()
     return 'bootstrap-locks'
   }

@@ -8,7 +8,8 @@ import { type Entry, now } from './history.js'
 const HOLD_MS = { leader: Number.POSITIVE_INFINITY, job: 100 }
 const SAMPLE_INTERVAL_MS = 100
 const PAUSE_MS = 500
-const TIMEOUT_MS = 10_000
+/** A call that times out loses its place in the queue, and could starve on a busy machine. */
+const TIMEOUT_MS = 60_000
 
 export interface Progress {
   /** When the process last called for a `job` lock that it got, and for an update that was confirmed. */
