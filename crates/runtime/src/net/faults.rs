@@ -139,7 +139,7 @@ impl Faults {
     }
 
     /// The injected delay of one frame, including simulated retransmissions.
-    fn frame_delay(&self, direction: Direction) -> Duration {
+    pub(crate) fn frame_delay(&self, direction: Direction) -> Duration {
         if !self.is_active() {
             return Duration::ZERO;
         }

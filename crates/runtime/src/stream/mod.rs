@@ -5,12 +5,14 @@
 //! `Writable` before the next. When the driver drops its sender, the task writes the queued frames and closes
 //! the stream.
 
+pub(crate) mod delay;
 mod diagnose;
 pub(crate) mod handshake;
 mod read;
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -31,6 +33,7 @@ use crate::net::socket::{HANDSHAKE_TIMEOUT, connect, tune_stream};
 use crate::seal::{FrameOpener, FrameSealer, Purpose, Session, StreamKeys};
 use crate::shared::Shared;
 use crate::sync::lock::lock;
+use delay::DelayQueue;
 use handshake::{Accepted, Inbound, Opened};
 use read::{IO_CHUNK_BYTES, STALL_TIMEOUT, read_sealed};
 
@@ -176,7 +179,7 @@ impl StreamContext {
         let _open = OpenStreamGuard::new(&self.shared);
         let (frames, outgoing) = mpsc::channel(QUEUED_FRAMES_MAX);
         if self.emit(StreamEvent::Accepted { stream, from, frames }).await
-            && self.deliver(stream, frame).await
+            && self.deliver_first(stream, frame).await
         {
             let (reader, writer) =
                 ((read, Inbound::Ready(opener)), Writer { half, sealer, unsent, is_opener: false });
@@ -221,19 +224,33 @@ impl StreamContext {
         last_use: &LastActivity,
     ) {
         let first = Box::pin(inbound.read_first(&self.shared, read, self.frame_bytes_max));
-        let Ok((mut opener, mut frame)) = first.await else { return };
-        loop {
+        let Ok((mut opener, first)) = first.await else { return };
+        let (mut next, mut delayed) = (Some(first), DelayQueue::default());
+        while let Some(frame) = next {
             self.count_received(&frame);
             *lock(last_use) = tokio::time::Instant::now();
-            if !self.deliver(stream, frame).await {
+            delayed.push(self.shared.faults.frame_delay(Direction::In), frame);
+            // Reading a frame is not cancel safe, so the same read continues after each delivery.
+            let mut reading = pin!(self.read_frame(read, &mut opener));
+            next = loop {
+                let due = tokio::select! {
+                    biased;
+                    Some(due) = delayed.pop() => due,
+                    next = &mut reading, if !delayed.is_full() => break next,
+                };
+                if !self.emit(StreamEvent::Frame(stream, due)).await {
+                    return;
+                }
+            };
+        }
+        while let Some(due) = delayed.pop().await {
+            if !self.emit(StreamEvent::Frame(stream, due)).await {
                 return;
             }
-            let Some(next) = self.read_frame(read, &mut opener).await else { return };
-            frame = next;
         }
     }
 
-    async fn deliver(&self, stream: StreamId, frame: Vec<u8>) -> bool {
+    async fn deliver_first(&self, stream: StreamId, frame: Vec<u8>) -> bool {
         self.shared.faults.delay_frame(Direction::In).await;
         self.emit(StreamEvent::Frame(stream, frame)).await
     }
@@ -260,24 +277,41 @@ impl StreamContext {
         mut outgoing: mpsc::Receiver<Vec<u8>>,
         last_use: &LastActivity,
     ) -> bool {
-        let mut outage = OutageWatch::default();
-        loop {
-            let next = tokio::select! {
-                next = outgoing.recv() => next,
+        let (mut outage, mut delayed) = (OutageWatch::default(), DelayQueue::default());
+        let mut is_open = true;
+        while is_open || !delayed.is_empty() {
+            let (due, has_new_frame) = tokio::select! {
+                Some(due) = delayed.pop() => (Some(due), false),
+                next = outgoing.recv(), if is_open && !delayed.is_full() => {
+                    is_open = next.is_some();
+                    (next.and_then(|plain| self.pass_or_delay(plain, &mut delayed)), is_open)
+                }
                 () = outage.backed_off(writer.half.as_ref()), if writer.is_opener => return false,
             };
-            let Some(plain) = next else { return true };
-            self.shared.faults.delay_frame(Direction::Out).await;
-            // Boxed to keep idle streams small: a task reserves memory for every future that it may await.
-            if Box::pin(self.write_frame(writer, &plain)).await.is_err() {
-                return false;
+            if let Some(plain) = due {
+                // Boxed to keep idle streams small: a task reserves memory for every future that it may await.
+                if Box::pin(self.write_frame(writer, &plain)).await.is_err() {
+                    return false;
+                }
+                *lock(last_use) = tokio::time::Instant::now();
+                outage.record_write();
             }
-            *lock(last_use) = tokio::time::Instant::now();
-            outage.record_write();
-            if !self.emit(StreamEvent::Writable(stream)).await {
+            // A delayed frame counts as sent, like one in a kernel's send buffer.
+            if has_new_frame && !self.emit(StreamEvent::Writable(stream)).await {
                 return false;
             }
         }
+        true
+    }
+
+    /// Returns an outgoing frame if it can be written now, and otherwise adds it to `delayed`.
+    fn pass_or_delay(&self, plain: Vec<u8>, delayed: &mut DelayQueue) -> Option<Vec<u8>> {
+        let delay = self.shared.faults.frame_delay(Direction::Out);
+        if delay.is_zero() && delayed.is_empty() {
+            return Some(plain);
+        }
+        delayed.push(delay, plain);
+        None
     }
 
     async fn write_frame(&self, writer: &mut Writer, plain: &[u8]) -> io::Result<()> {

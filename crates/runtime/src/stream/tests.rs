@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::messages::Messages;
+use crate::net::faults::DELAY_MAX;
 use crate::net::socket::bind;
 use crate::net::unauthenticated::CONNECTIONS_PER_ADDRESS_MAX;
 use crate::tasks::accept::Acceptor;
@@ -308,4 +309,62 @@ async fn a_member_with_keys_offers_only_noise_even_after_a_failure() {
             while !matches!(a.next().await, StreamEvent::Closed(_)) {}
         }
     }
+}
+
+/// Opens a stream from `a` to `b`, and returns the senders of both ends.
+async fn connected(a: &mut Endpoint, b: &mut Endpoint) -> [mpsc::Sender<Vec<u8>>; 2] {
+    let frames = a.open(2, b.address());
+    a.opened().await;
+    frames.send(a.plain(0)).await.unwrap();
+    a.writable().await;
+    let (answers, _) = b.accepted().await;
+    b.frame().await;
+    [frames, answers]
+}
+
+#[tokio::test]
+async fn outgoing_frames_wait_for_their_delay_concurrently() {
+    let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
+    let [frames, _answers] = connected(&mut a, &mut b).await;
+    a.streams.shared.faults.delay(DELAY_MAX, Duration::ZERO);
+    for size in 0..20 {
+        frames.send(a.plain(size)).await.unwrap();
+        a.writable().await;
+    }
+    assert_eq!(a.host().frames_sent, 1);
+}
+
+#[tokio::test]
+async fn incoming_frames_wait_for_their_delay_concurrently() {
+    let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
+    let [frames, _answers] = connected(&mut a, &mut b).await;
+    b.streams.shared.faults.delay(Duration::ZERO, DELAY_MAX);
+    for size in 0..20 {
+        frames.send(a.plain(size)).await.unwrap();
+        a.writable().await;
+    }
+    while b.host().frames_received < 21 {
+        assert!(timeout(Duration::from_millis(5), b.events.recv()).await.is_err(), "an event came first");
+    }
+    assert!(b.events.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn delayed_frames_stay_in_order_when_the_delay_ends_and_arrive_before_a_close() {
+    let (mut a, mut b) = (endpoint(&[KEY]), endpoint(&[KEY]));
+    let [frames, _answers] = connected(&mut a, &mut b).await;
+    a.streams.shared.faults.delay(Duration::from_millis(50), Duration::ZERO);
+    b.streams.shared.faults.delay(Duration::ZERO, Duration::from_millis(50));
+    for size in 0..10 {
+        if size == 5 {
+            a.streams.shared.faults.heal();
+        }
+        frames.send(a.plain(size)).await.unwrap();
+        a.writable().await;
+    }
+    drop(frames);
+    for size in 0..10 {
+        assert_eq!(b.frame().await, a.plain(size));
+    }
+    b.closed().await;
 }
