@@ -1,9 +1,12 @@
 //! Decides whether seeds that do not respond deserve a warning.
 
 use super::Gossip;
+use crate::health::Lost;
 use crate::shared::budget::Class;
-use crate::shared::member::MemberId;
+use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::saved_rows::SavedPeer;
 use crate::shared::wire::Message;
+use crate::time::Now;
 
 impl Gossip {
     /// Whether this member has been in a cluster, and is alone because its peers have left gracefully.
@@ -20,6 +23,40 @@ impl Gossip {
     /// Whether any member may have left. Otherwise an absent seed has never run, and may be misspelled.
     pub fn may_have_had_leave(&self) -> bool {
         self.join.seeds().may_have_had_leave()
+    }
+
+    /// The seeds that were members before this one restarted, and have neither returned nor left. They count as dead
+    /// since that restart.
+    pub(super) fn missing_seeds(&self, now: Now) -> Vec<Lost> {
+        let Some(lasting) = self.health.missing.reportable_for(now.mono, self.config.forget_dead_after)
+        else {
+            return Vec::new();
+        };
+        let lost =
+            |seed: &SavedPeer| Lost { id: seed.id, name: seed.name.clone(), address: seed.address, lasting };
+        self.unreturned_seeds().into_iter().map(lost).collect()
+    }
+
+    /// As [`Gossip::missing_seeds`], but includes seeds that may still be booting.
+    pub(super) fn unreturned_seeds(&self) -> Vec<&SavedPeer> {
+        self.health.missing.seeds(|address| self.join.seeds().is_seed(address))
+    }
+
+    /// Marks a missing seed as left, on disk and on all members. Returns false if no such seed has this name.
+    pub(super) fn give_up_missing_seed(&mut self, now: Now, name: &str) -> bool {
+        let Some(seed) = self.unreturned_seeds().into_iter().find(|seed| &*seed.name == name).cloned() else {
+            return false;
+        };
+        self.handle_unlisted_claim(now, &Claim::plain(seed.id, seed.incarnation, Liveness::Left));
+        self.persistence.record_left(now.mono, seed);
+        true
+    }
+
+    /// Applies a claim about a process that the member table lacks. It matters only if a saved peer has left.
+    pub(super) fn handle_unlisted_claim(&mut self, now: Now, claim: &Claim) {
+        if claim.liveness == Liveness::Left && self.health.missing.record_left(claim.id, claim.incarnation) {
+            self.rumors.put_claim(now, claim.clone(), &mut self.rng);
+        }
     }
 
     /// Tells a younger peer that the cluster is still missing, so that the warning outlasts a rolling update.

@@ -25,7 +25,8 @@ pub struct HealthSignals {
     pub others: usize,
     /// The number of dead members in the member table.
     pub dead: usize,
-    /// Dead members that have not been replaced, most recent first.
+    /// Dead members that have not been replaced, most recent first, and then the seeds that have not returned
+    /// after a restart.
     pub lost: Vec<Lost>,
     /// How much longer peers will reject this member's writes because its clock was ahead.
     pub stamps_ahead: Duration,
@@ -111,7 +112,7 @@ impl Gossip {
             silence,
             others,
             dead,
-            lost: findings.lost,
+            lost: findings.lost.into_iter().chain(self.missing_seeds(now)).collect(),
             stamps_ahead: self.stamps_ahead(now),
             joined: self.may_serve(),
             late: now.mono.since(self.wait_deadline.min(now.mono)),

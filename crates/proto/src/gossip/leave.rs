@@ -138,13 +138,14 @@ impl Gossip {
         }
     }
 
-    /// Asks `to` whether members that are dead here have left. Call it with a heartbeat or its acknowledgement,
+    /// Asks `to` whether members that are dead or missing here have left. Call it with a heartbeat or its acknowledgement,
     /// whose datagram the question shares.
     pub(super) fn ask_about_departures(&mut self, to: MemberId) {
         if !self.health.departures.is_due() {
             return;
         }
-        let absent: Vec<MemberId> = self.roster.dead_ids().collect();
+        let missing = self.unreturned_seeds().into_iter().map(|seed| seed.id);
+        let absent: Vec<MemberId> = self.roster.dead_ids().chain(missing).collect();
         let questions =
             Vec::from_iter(self.health.departures.next(&absent).iter().copied().map(departure_question));
         if !questions.is_empty() {
@@ -158,7 +159,12 @@ impl Gossip {
         if *claim != departure_question(claim.id) {
             return;
         }
-        if let Some((incarnation, Liveness::Left)) = self.roster.status(claim.id) {
+        let left_at = match self.roster.status(claim.id) {
+            Some((incarnation, Liveness::Left)) => Some(incarnation),
+            Some(_) => None,
+            None => self.health.missing.left_at(claim.id),
+        };
+        if let Some(incarnation) = left_at {
             self.post_claim(from, Claim::plain(claim.id, incarnation, Liveness::Left));
         } else if let Some(successor) = self.roster.successor(claim.id)
             && successor.liveness == Liveness::Left

@@ -94,7 +94,7 @@ impl Gossip {
                 self.locking.previous_instance = Some(own.id);
                 self.forming.restore(now.mono, row);
             }
-            Write::Member(peer) => self.restore_peer(peer),
+            Write::Member(peer) => self.restore_peer(now, peer),
             Write::VoterNotes(notes) => self.restore_voter_notes(now, notes.clone()),
             Write::Clusters(ids) => {
                 self.persistence.restore_clusters(ids);
@@ -107,6 +107,11 @@ impl Gossip {
             }
             Write::Voters(_) | Write::FormerIds(_) | Write::Survivor(_) => {
                 self.forming.restore(now.mono, row)
+            }
+            Write::Left(id) => {
+                if self.locking.previous_instance == Some(*id) {
+                    self.health.missing.restore_own_leave();
+                }
             }
             Write::History(table) => self.staleness.restore(table, &self.roster),
             Write::Births(births) => self.store.ranking.restore(*births),
@@ -128,13 +133,14 @@ impl Gossip {
         }
     }
 
-    fn restore_peer(&mut self, peer: &SavedPeer) {
+    fn restore_peer(&mut self, now: Now, peer: &SavedPeer) {
         if !self.persistence.restore(peer) {
             return;
         }
         let name = self.roster.hasher().key_hash(peer.name.as_bytes());
         let address = persistence::restored_address(peer.address, self.roster.me().address());
         self.join.remember(address, peer.id, name, &mut self.rng);
+        self.health.missing.restore(now.mono, peer);
         if persistence::was_neighbor(peer) && self.ran_on_this_machine(peer.id) {
             self.forming.restore_peer(&SavedPeer { address, ..peer.clone() }, address);
         } else {
@@ -228,6 +234,7 @@ impl Gossip {
         let (recorded, taken) = self.store.unsaved_counts();
         let has_unsaved = self.persistence.coverage.stop(now, &mut self.store.coverage)
             || recorded > taken
+            || self.persistence.has_unsaved_leaves(&self.roster)
             || self.has_unsaved_voters();
         (self.persistence.is_on() && has_unsaved).then(|| self.persist_own(now))
     }

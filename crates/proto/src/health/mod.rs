@@ -1,5 +1,5 @@
 //! Tracks the problems that a member reports to its user: wrong clocks, partitions, a full store, unreachable
-//! ports and dead members that have no replacement.
+//! ports, dead members that have no replacement, and seeds that have not returned after a restart.
 //!
 //! The monitors send nothing themselves. They return events, log records or the members to notify, and the
 //! engine acts on those.
@@ -10,6 +10,7 @@ mod departures;
 mod discards;
 pub mod heal;
 pub mod logging;
+mod missing;
 mod replaced;
 mod reports;
 
@@ -41,6 +42,7 @@ pub struct Health {
     pub clocks: clock::Clocks,
     pub heal: heal::Heal,
     pub departures: departures::DepartureQuestions,
+    pub missing: missing::MissingPeers,
     pub capacity: capacity::Capacity,
     pub reports: reports::Reports,
     pub logger: logging::Logger,
@@ -52,6 +54,7 @@ impl Health {
             clocks: clock::Clocks::default(),
             heal: heal::Heal::new(),
             departures: departures::DepartureQuestions::default(),
+            missing: missing::MissingPeers::default(),
             capacity: capacity::Capacity::new(config),
             reports: reports::Reports::default(),
             logger: logging::Logger::default(),

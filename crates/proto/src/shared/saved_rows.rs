@@ -130,6 +130,8 @@ pub struct SavedCoverage {
 pub enum Write {
     /// This member's own row.
     Own(Own),
+    /// The process with this ID has left gracefully. The row counts only if that is [`Own::id`].
+    Left(MemberId),
     /// For each peer, the second up to which this member has all of that peer's entries (`S7`).
     History(Vec<(MemberId, Second)>),
     /// The head of the coverage. It has all rows if they are few, and after a graceful stop.
@@ -171,6 +173,7 @@ pub enum Write {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RowKey {
     Own,
+    Left,
     History,
     Coverage,
     CoveragePart(u32),
@@ -189,6 +192,7 @@ impl Write {
     pub fn key(&self) -> RowKey {
         match self {
             Write::Own(_) => RowKey::Own,
+            Write::Left(_) => RowKey::Left,
             Write::History(_) => RowKey::History,
             Write::Coverage(_) => RowKey::Coverage,
             Write::CoveragePart { number, .. } | Write::NoCoveragePart(number) => {

@@ -91,6 +91,7 @@ pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
         | Write::NoCoveragePart(_)
         | Write::Births(_)
         | Write::VoterNotes(_)
+        | Write::Left(_)
         | Write::Survivor(_)
         | Write::NoSurvivor(_)
         | Write::NoMember(_)

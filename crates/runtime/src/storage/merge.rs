@@ -63,6 +63,7 @@ impl StoreSummary {
             Write::FormerIds(ids) => self.former_ids.clone_from(ids),
             Write::Survivor(member) => self.survivors.push(member.clone()),
             Write::Coverage(_) | Write::CoveragePart { .. } | Write::NoCoveragePart(_) => {}
+            Write::Left(_) => {}
             Write::Births(births) => self.births = Some(*births),
             Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_) => {}
         }

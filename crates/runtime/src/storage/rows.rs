@@ -39,8 +39,9 @@ const COVERAGE: u8 = 131;
 const COVERAGE_PART: u8 = 132;
 const NO_COVERAGE_PART: u8 = 133;
 const VOTER_NOTES: u8 = 134;
+const LEFT: u8 = 135;
 /// The optional tags whose rows this release keeps.
-const KNOWN_OPTIONAL: [u8; 4] = [COVERAGE, COVERAGE_PART, BIRTHS, VOTER_NOTES];
+const KNOWN_OPTIONAL: [u8; 5] = [COVERAGE, COVERAGE_PART, BIRTHS, VOTER_NOTES, LEFT];
 
 /// A row in the body of a batch.
 pub(super) struct Row<'a> {
@@ -80,6 +81,7 @@ impl<'a> Row<'a> {
     pub(super) fn parse(&self) -> Option<Write> {
         match (self.tag, self.key) {
             (OWN, []) => value(self.value, Own::read).filter(|own| is_name(&own.name)).map(Write::Own),
+            (LEFT, []) => read_whole(self.value).ok().map(Write::Left),
             (HISTORY, []) => value(self.value, <Rest>::read).map(Write::History),
             (COVERAGE, []) => read_whole(self.value).ok().map(Write::Coverage),
             (COVERAGE_PART, key) => Some(Write::CoveragePart {
@@ -214,7 +216,7 @@ impl Indexer {
             OWN => self.own.replace((at, row.parse()?)).map(|(at, _)| at),
             HISTORY => self.history.replace((at, row.parse()?)).map(|(at, _)| at),
             MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | COVERAGE | COVERAGE_PART | BIRTHS
-            | VOTER_NOTES => self.others.insert((row.tag, row.key.into()), at),
+            | VOTER_NOTES | LEFT => self.others.insert((row.tag, row.key.into()), at),
             NO_MEMBER => self.others.remove(&(MEMBER, row.key.into())),
             NO_VOTE => self.others.remove(&(VOTE, row.key.into())),
             NO_SURVIVOR => self.others.remove(&(SURVIVOR, row.key.into())),
@@ -264,6 +266,7 @@ pub(super) fn body(writes: &[Write]) -> Vec<u8> {
 pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
     match write {
         Write::Own(own) => put_row(OWN, &[], own, Own::put, out),
+        Write::Left(id) => put_row(LEFT, &[], id, MemberId::put, out),
         Write::History(table) => put_row(HISTORY, &[], table, <Rest>::put, out),
         Write::Coverage(saved) => put_row(COVERAGE, &[], saved, SavedCoverage::put, out),
         Write::CoveragePart { number, saved } => {
@@ -374,6 +377,7 @@ mod tests {
             ),
             (Write::NoCoveragePart(7), "8504000000000007000000"),
             (Write::Births(Births::NONE), "82000011000000ffffffffffffffffffffffffffffffff00"),
+            (Write::Left(MemberId(1)), "870000080000000100000000000000"),
             (Write::NoMember("api-2".into()), "050500000000006170692d32"),
             (Write::NoEntry { key_hash: 9 }, "060800000000000900000000000000"),
             (Write::Clusters(vec![7]), "070000080000000700000000000000"),

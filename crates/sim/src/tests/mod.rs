@@ -15,6 +15,7 @@ mod killed;
 mod leaves;
 mod memory;
 mod messages;
+mod missing_seeds;
 mod modes;
 mod one_way;
 mod options;

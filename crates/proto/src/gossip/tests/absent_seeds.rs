@@ -145,3 +145,24 @@ fn a_seed_that_leaves_after_its_challenge_is_no_fault() {
     world.run_until(secs(10), |world| world.hosts[0].events.iter().any(is_failure));
     assert!(is_quiet(&world, 0));
 }
+
+#[test]
+fn a_seed_on_the_same_machine_that_is_not_restarted_is_not_missing() {
+    let mut world = World::new();
+    for name in ["m0", "m1", "m2"] {
+        let host = world.add(name, 0);
+        world.hosts[host].disk = Some(Default::default());
+        world.restart(host, name);
+        join(&mut world, host);
+    }
+    world.run(secs(15));
+    world.hosts[2].up = false;
+    for host in 0..2 {
+        world.restart(host, &format!("m{host}"));
+    }
+    (0..2).for_each(|host| join(&mut world, host));
+    world.run(secs(60));
+    let gossip = &world.hosts[0].gossip;
+    assert_eq!(gossip.health.missing.seeds(|_| true).len(), 1, "it was saved");
+    assert_eq!(gossip.missing_seeds(world.now_of(0)), []);
+}

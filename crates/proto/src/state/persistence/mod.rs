@@ -83,6 +83,9 @@ pub struct Persistence {
     /// on, they need saving again.
     roster_changes: Option<u64>,
     members: BTreeMap<Arc<str>, PeerRow>,
+    /// Saved peers that the member table lacks, and that must be saved as left.
+    unsaved_leaves: Vec<SavedPeer>,
+    has_saved_own_leave: bool,
     /// The cluster IDs that are on disk or being written. A cluster has several if other clusters have merged
     /// into it.
     clusters: Vec<u64>,
@@ -132,6 +135,34 @@ impl Persistence {
         let saved = PeerRow { id: member.id, revision: 0, liveness: member.liveness, is_seen: false };
         self.members.insert(member.name.clone(), saved);
         true
+    }
+
+    /// Schedules saving that a restored peer has left, although the member table lacks it.
+    pub fn record_left(&mut self, now: Mono, peer: SavedPeer) {
+        self.unsaved_leaves.push(SavedPeer { liveness: Liveness::Left, ..peer });
+        self.waiting_since.get_or_insert(now);
+    }
+
+    /// Whether the leave of this member, or one from [`Persistence::record_left`], is in no batch yet.
+    pub fn has_unsaved_leaves(&self, roster: &Roster) -> bool {
+        !self.unsaved_leaves.is_empty() || self.has_unsaved_own_leave(roster)
+    }
+
+    fn has_unsaved_own_leave(&self, roster: &Roster) -> bool {
+        !self.has_saved_own_leave && !roster.is_live(roster.my_id())
+    }
+
+    fn add_leaves(&mut self, roster: &Roster, writes: &mut Vec<Write>) {
+        if self.has_unsaved_own_leave(roster) {
+            self.has_saved_own_leave = true;
+            writes.push(Write::Left(roster.my_id()));
+        }
+        for peer in std::mem::take(&mut self.unsaved_leaves) {
+            // The peer may have returned or expired in the meantime.
+            if self.members.get(&peer.name).is_some_and(|row| !row.is_seen) {
+                writes.push(Write::Member(peer));
+            }
+        }
     }
 
     /// Registers the cluster IDs that were loaded from disk.
@@ -250,6 +281,7 @@ impl Persistence {
             self.coverage.refresh(now.mono);
             self.add_changed_members(now.mono, roster, &mut writes);
         }
+        self.add_leaves(roster, &mut writes);
         writes
     }
 
