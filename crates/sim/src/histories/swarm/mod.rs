@@ -1,6 +1,7 @@
 //! Swarm runs: each seed draws its own subset of faults and sizes (Groce et al. 2012), invariants hold at
 //! every step, and after the faults the cluster must become whole within a stated bound.
 
+mod departures;
 mod draw;
 mod shrink;
 pub mod system;
@@ -200,6 +201,7 @@ fn converge(world: &mut World, bound: Duration, other_keys: &[&[u8]]) -> Result<
     check(world)?;
     stays_whole(world)?;
     contents(world, other_keys)?;
+    departures::check_former_members(world)?;
     Ok(whole)
 }
 
