@@ -157,7 +157,7 @@ test('an agent merges several --config files, and rejects a wrong value that a f
   }
   const base = ['agent', '--http', '127.0.0.1:0', '--bind', '127.0.0.1:0']
   const keys = [Buffer.alloc(32, 7).toString('base64')]
-  const first = config({ keys, name: 'first', tags: { a: '1', b: '1' } })
+  const first = config({ keys, name: 'first', limits: [], tags: { a: '1', b: '1' } })
   const agent = start([...base, ...first, ...config({ name: 'second', tags: { b: '2' } })])
   t.teardown(() => void agent.process.kill())
   const [, seed = ''] = /^\S+ .* at (\S+)/.exec(await agent.printed(/ready/)) ?? []

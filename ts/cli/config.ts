@@ -20,9 +20,13 @@ export const CONFIG_OPTIONS: Readonly<Record<string, OptionSpec>> = {
   },
 }
 
+/** Templates and some JSON encoders write `null` or `[]` for an empty group. */
+const isUnset = (value: unknown): boolean =>
+  value === undefined || value === null || (Array.isArray(value) && value.length === 0)
+
 /** Combines two values of one option. Groups are merged, and any other new value replaces the earlier one. */
 function mergeValues(name: string, before: unknown, value: unknown): unknown {
-  if (!isGroup(value) || before === undefined || before === null) return value
+  if (!isGroup(value) || isUnset(before)) return value
   if (isGroup(before)) return mergeOptions(before, value)
   // `gossip.rumor` is the only option that is either a word or a group.
   if (name === 'rumor') return value
