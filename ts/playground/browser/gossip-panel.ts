@@ -111,7 +111,7 @@ export function drawGossip({ latest, byMode }: View['gossip']): void {
   fill(
     byId('spread'),
     ...(latest === null ? [invitation] : describe(latest)),
-    drawCurves(current === undefined ? others : [...others, current], current, isComparing ? 150 : 240),
+    drawCurves(current === undefined ? others : [...others, current], current, isComparing ? 138 : 240),
     ...(isComparing ? drawComparison(byMode) : []),
     ...(latest === null ? [] : drawPackets(latest)),
   )

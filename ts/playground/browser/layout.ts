@@ -1,7 +1,7 @@
 // Places the members on a circle, or on two circles during a split. Lengths are CSS pixels.
 import type { View } from '../model.js'
 
-const HEIGHT_MAX = 410
+const HEIGHT_MAX = 424
 const RADIUS_MAX = { few: 22, many: 18 }
 /** The room above and below a circle, for a caption. */
 const CAPTION_HEIGHT = 20

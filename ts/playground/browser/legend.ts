@@ -21,6 +21,7 @@ export function drawLegend({ flights, holdings }: Scene, { members, links }: Vie
     byId('legend'),
     ...packets,
     [...holdings.values()].some(({ isHot }) => isHot) && state('hot', 'hot: still gossips it'),
+    flights.length === 0 && holdings.size > 0 && state('written', 'filled: has the latest write'),
     isSeen('suspect') && state('suspect', 'suspect'),
     isSeen('dead') && state('dead', 'dead'),
     flights.length === 0 && state('link', 'heartbeats'),

@@ -1,13 +1,11 @@
 import { MODES, PHI_MODELS, PRESETS, RANGES, type Settings, STYLES, type View } from '../model.js'
 import { send } from './api.js'
-import { byId, fill, html, setAttributes, setText } from './dom.js'
+import { byId, fill, html, onPress, setAttributes, setText } from './dom.js'
 import { MODE_LABELS } from './format.js'
 
 type Field = HTMLInputElement | HTMLSelectElement
 
 const fields = (): Field[] => [...byId('settings').querySelectorAll<Field>('[name]')]
-/** The buttons that apply several settings. */
-const shortcuts = new Map<HTMLElement, Partial<Settings>>()
 let current: Settings | undefined
 
 function show(field: Field): void {
@@ -32,16 +30,13 @@ export function connectSettings(): void {
       if (!(await send({ type: 'configure', settings: { [name]: read(field) } }))) show(field)
     })
   }
-  for (const [name, settings] of Object.entries(PRESETS)) addShortcut(byId(`preset-${name}`), settings)
+  for (const [name, settings] of Object.entries(PRESETS))
+    onPress(`preset-${name}`, () => send({ type: 'configure', settings }))
   for (const [name, settings] of Object.entries(STYLES)) {
-    const title = 'Restart the members in this style. Then write a key'
-    addShortcut(byId('styles').appendChild(html('button', { type: 'button', title }, name)), settings)
+    const [id, title] = [`style-${settings.mode}`, 'Restart the members in this style. Then write a key']
+    byId('styles').append(html('button', { id, type: 'button', title }, name))
+    onPress(id, () => send({ type: 'configure', settings }))
   }
-}
-
-function addShortcut(button: HTMLElement, settings: Partial<Settings>): void {
-  shortcuts.set(button, settings)
-  button.addEventListener('click', () => send({ type: 'configure', settings }))
 }
 
 export function drawSettings({ values, options }: View['settings']): void {
@@ -52,13 +47,15 @@ export function drawSettings({ values, options }: View['settings']): void {
     const name = field.name as keyof Settings
     if (before?.[name] !== values[name]) show(field)
   }
-  for (const [button, settings] of shortcuts) {
+  for (const [name, preset] of Object.entries(PRESETS)) {
     // The user can change the network without leaving a preset.
-    const matches = Object.entries(settings).every(
+    const matches = Object.entries(preset).every(
       ([key, value]) => key === 'delayMs' || values[key as keyof Settings] === value,
     )
-    setAttributes(button, { 'aria-pressed': String(matches) })
+    setAttributes(byId(`preset-${name}`), { 'aria-pressed': String(matches) })
   }
+  for (const { mode } of Object.values(STYLES))
+    setAttributes(byId(`style-${mode}`), { 'aria-pressed': String(mode === values.mode) })
   for (const field of fields())
     field.disabled = values.mode === 'tree' && (field.name === 'flush' || field.name === 'hotRounds')
   byId('tree-note').hidden = values.mode !== 'tree'
