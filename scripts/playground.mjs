@@ -1,6 +1,6 @@
 // @ts-check
 // `npm run playground`: `hearsay playground` from the sources, with the quick build of `npm run demo`.
-import { readFileSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { playgroundPage } from './build/pages.mjs'
@@ -13,7 +13,6 @@ const CLI = join(ROOT, '.cache', 'playground-cli.mjs')
 
 async function buildCli() {
   const { build } = await loadEsbuild()
-  const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
   await build({
     entryPoints: [join(ROOT, 'ts/cli/main.ts')],
     outfile: CLI,
@@ -22,7 +21,6 @@ async function buildCli() {
     format: 'esm',
     platform: 'node',
     target: 'node20.19',
-    define: { HEARSAY_VERSION: JSON.stringify(version) },
     logLevel: 'error',
   })
   writeFileSync(join(ROOT, '.cache', 'playground.html'), await playgroundPage(build))
