@@ -174,3 +174,63 @@ fn a_repair_of_large_values_that_takes_minutes_is_no_difference_that_stays() {
         assert!(took.is_some_and(|took| took > SECOND * 90), "{took:?}");
     }
 }
+
+const FAR_ROUND_TRIP: Duration = Duration::from_millis(150);
+
+fn write_keys(world: &mut World, host: usize, prefix: &str, keys: usize, value: u8) {
+    for number in 0..keys {
+        world.write(host, &format!("{prefix}/{number}"), [value; 100]);
+        if number % 1_000 == 0 {
+            world.run(SECOND / 1_000);
+        }
+    }
+}
+
+/// Starts two far members with links of 100 Mbit/s. Returns how long the second needed to copy the keys.
+fn far_members(keys: usize) -> (World, Duration) {
+    let mut world = World::new(7, 2, Config::lan());
+    world.checker.audit_every_steps(1_000_000);
+    world.network.delay = FAR_ROUND_TRIP / 2;
+    (0..2).for_each(|host| world.network.limit_uplink(host, 12.5e6));
+    world.start(0, &[]);
+    world.run(SECOND);
+    write_keys(&mut world, 0, "price", keys, 1);
+    world.run(SECOND * 4);
+    world.start(1, &[0]);
+    let copy = world.run_until(SECOND * 60, SECOND / 20, |w| w.gossip(1).is_some_and(|g| g.len() == keys));
+    world.run(SECOND * 10);
+    (world, copy.unwrap())
+}
+
+/// Writes the keys during a partition, and returns the time from its end until the members are equal.
+fn repair_time(world: &mut World, writer: usize, prefix: &str, keys: usize) -> Duration {
+    world.network.partition(|host| host as u32);
+    write_keys(world, writer, prefix, keys, 2);
+    world.run(SECOND * 16);
+    world.network.heal();
+    let took = world.run_until(SECOND * 60, FAR_ROUND_TRIP, World::roots_equal);
+    assert!(world.checker.failures.is_empty(), "{:?}", world.checker.failures);
+    assert_eq!(world.sum(|metrics| metrics.sync.needs_dropped), 0, "the fetch queue has overflowed");
+    took.unwrap()
+}
+
+#[test]
+fn a_far_repair_takes_at_most_one_and_a_half_times_as_long_as_the_first_copy() {
+    const KEYS: usize = 300_000;
+    // One writer is the session's requester, and the other its responder.
+    for writer in 0..2 {
+        let (mut world, copy) = far_members(KEYS);
+        let repair = repair_time(&mut world, writer, "price", KEYS);
+        println!("host {writer} wrote: copy {copy:?}, repair {repair:?}");
+        assert!(repair <= copy * 3 / 2, "host {writer} wrote: copy {copy:?}, repair {repair:?}");
+    }
+}
+
+#[test]
+fn a_far_repair_of_new_keys_needs_few_round_trips_although_it_lists_them_twice() {
+    const KEYS: usize = 100_000;
+    let (mut world, _) = far_members(KEYS);
+    let round_trips = repair_time(&mut world, 1, "new", KEYS).div_duration_f64(FAR_ROUND_TRIP);
+    println!("{round_trips} round trips");
+    assert!(round_trips <= 32.0, "{round_trips}");
+}

@@ -1,7 +1,7 @@
 //! Tests the limits of anti-entropy, and that a responder keeps no state.
 
 use super::*;
-use crate::replication::sync::fetch::{FAST_RESPONSE_TIME, FetchQueue};
+use crate::replication::sync::fetch::{FAR_STREAM_WINDOW, FAST_RESPONSE_TIME, FetchQueue};
 
 fn ids(count: u32) -> Vec<RumorId> {
     (0..count).map(|tag| RumorId { bucket: (tag % 7) as u16, tag }).collect()
@@ -28,6 +28,25 @@ fn fetch_window_and_queue_are_bounded() {
     let late = now + FAST_RESPONSE_TIME + wait;
     let again = fetches.handle_timeout(late, |_| wait);
     assert_eq!((again.get(&peer).unwrap().len(), again.get(&MemberId(6)).unwrap().len()), (256, 256));
+}
+
+#[test]
+fn only_the_stream_to_a_far_peer_has_the_large_window() {
+    let (far, near, wait) = (MemberId(5), MemberId(6), Duration::from_secs(4));
+    let (now, all) = (Mono(1_000_000_000), ids(30_000));
+    let mut fetches = FetchQueue::new(512, 65_536);
+    fetches.far_streams.insert(far);
+    fetches.add(far, &all[..17_000]);
+    fetches.add(near, &all[17_000..]);
+    assert_eq!(fetches.refill_window(now, |_| wait)[&far], all[..FAR_STREAM_WINDOW]);
+    for id in &all[..2_048] {
+        assert!(fetches.refill_window(now, |_| wait).is_empty());
+        fetches.arrived(now, *id);
+    }
+    let more = fetches.refill_window(now + wait, |_| wait);
+    assert_eq!((&more[&far][..], more.get(&near)), (&all[FAR_STREAM_WINDOW..17_000], None));
+    fetches.forget(far);
+    assert_eq!(fetches.refill_window(now + wait * 2, |_| wait)[&near].len(), 512);
 }
 
 #[test]
