@@ -3,66 +3,103 @@
 //
 //   npm run bench -- modes [--built]
 import { writeFileSync } from 'node:fs'
-import { type SimulatedSpread, simulate } from '../../ts/index.js'
+import { type ClusterOptions, type SimulatedSpread, simulate } from '../../ts/index.js'
 import { setUp, startTable } from '../runner.mjs'
-import { type Panel, plot } from './plot.js'
+import { type Panel, plot, type Series } from './plot.js'
+import { publishedRounds, type Style } from './published.js'
 
-const MODES = ['push-pull', 'push', 'pull', 'pull-only'] as const
+type Gossip = NonNullable<ClusterOptions['gossip']>
+
 const SIZES = [4, 16, 64, 250, 1_000]
-/** The default `gossip.intervalMs`. As the network delay, it makes each message take one round. */
 const ROUND_MS = 200
-const LAN_DELAY_MS = 0.3
+const COLORS = { blue: '#0072b2', orange: '#d55e00', green: '#009e73', pink: '#cc79a7', black: '#1f2933' }
+/** As in the papers: one contact in each round, and a rumor that stays hot until all members have it. */
+const PURE_ROUNDS: Gossip = {
+  flush: false,
+  fanout: 1,
+  intervalMs: ROUND_MS,
+  rumor: { feedback: false, loss: 'counter', k: 40 },
+}
+const STYLES: { style: Style; mode: Gossip['mode']; color: string }[] = [
+  { style: 'push', mode: 'push', color: COLORS.orange },
+  { style: 'pull', mode: 'pull-only', color: COLORS.pink },
+  { style: 'push-pull', mode: 'push-pull', color: COLORS.blue },
+]
+/** The modes as they are deployed, with the flush and the default fanout. */
+const DEPLOYED: (Series & { gossip: Gossip })[] = [
+  { name: 'relay tree (default)', gossip: {}, color: COLORS.black },
+  {
+    name: 'push-pull with gossip.rumor',
+    gossip: { rumor: { feedback: true, loss: 'counter', k: 2 } },
+    color: COLORS.blue,
+  },
+  { name: 'push', gossip: { mode: 'push' }, color: COLORS.orange, dashes: '8 5' },
+  { name: 'pull', gossip: { mode: 'pull' }, color: COLORS.green, dashes: '2 4' },
+  { name: 'pull-only', gossip: { mode: 'pull-only' }, color: COLORS.pink, dashes: '14 5' },
+]
 
-type Mode = (typeof MODES)[number]
-type Row = { mode: Mode; rounds: number; lanMs: number; writeBytes: number; idleBytes: number }
-
-async function spread(mode: Mode, members: number, delayMs: number): Promise<SimulatedSpread> {
-  const { figures, failures } = await simulate({
-    members,
-    delayMs,
-    scenario: { kind: 'rumor', writes: 9 },
-    config: { gossip: { mode } },
-  })
-  if (failures.length > 0) throw new Error(`${mode} with ${members} members: ${failures.join('; ')}`)
+async function spread(config: ClusterOptions, members: number, writes: number): Promise<SimulatedSpread> {
+  const { figures, failures } = await simulate({ members, scenario: { kind: 'rumor', writes }, config })
+  if (failures.length > 0)
+    throw new Error(`${JSON.stringify(config)}, ${members} members: ${failures.join('; ')}`)
   return figures
 }
 
-await setUp({})
-const printRow = startTable(
-  'mode',
-  'members',
-  'rounds',
-  'ms on a LAN',
-  'bytes per write',
-  'idle bytes per second',
-)
-const rows: Row[] = []
-for (const mode of MODES) {
-  for (const members of SIZES) {
-    const slow = await spread(mode, members, ROUND_MS)
-    const lan = await spread(mode, members, LAN_DELAY_MS)
-    const figures = {
-      rounds: (slow.allMs.median ?? Number.NaN) / ROUND_MS,
-      lanMs: lan.allMs.median ?? Number.NaN,
-      writeBytes: lan.bytesPerWrite,
-      idleBytes: lan.idle.bytesPerSecond,
-    }
-    printRow(mode, members, ...Object.values(figures).map((figure) => figure.toFixed(1)))
-    rows.push({ mode, ...figures })
-  }
+function draw(file: string, series: readonly Series[], panels: Panel[]): void {
+  writeFileSync(new URL(`../../docs/images/${file}`, import.meta.url), plot(series, SIZES, panels))
 }
 
-const linesOf = (figure: Exclude<keyof Row, 'mode'>): number[][] =>
-  MODES.map((mode) => rows.filter((row) => row.mode === mode).map((row) => row[figure]))
-const draw = (file: string, names: readonly string[], panels: Panel[]): void =>
-  writeFileSync(new URL(`../../docs/images/${file}`, import.meta.url), plot(names, SIZES, panels))
+/** Large clusters take long to simulate, so they get fewer writes. */
+const writesAt = (members: number): number => Math.min(40, Math.max(12, Math.round(5_000 / members)))
 
-draw(
-  'rounds.svg',
-  [...MODES, 'log₂ N'],
-  [{ title: 'Rounds until all members have a write', lines: [...linesOf('rounds'), SIZES.map(Math.log2)] }],
-)
-draw('modes.svg', MODES, [
-  { title: 'Bytes per member and write', lines: linesOf('writeBytes') },
-  { title: 'Idle bytes per member and second', lines: linesOf('idleBytes') },
-])
+/** Returns the mean rounds until all members have a write. Anti-entropy is too slow to help. */
+async function measuredRounds(mode: Gossip['mode'], members: number): Promise<number> {
+  const config = { gossip: { ...PURE_ROUNDS, mode }, antiEntropy: { settleMs: 60_000 } }
+  const { allMs } = await spread(config, members, writesAt(members))
+  // The papers count the last round as a whole one, which adds half a round on average.
+  return (allMs.mean ?? Number.NaN) / ROUND_MS + 0.5
+}
+
+async function compareRounds(): Promise<void> {
+  const printRow = startTable('style', 'members', 'measured rounds', 'published rounds')
+  const series: Series[] = []
+  const lines: number[][] = []
+  for (const { style, mode, color } of STYLES) {
+    const measured: number[] = []
+    const published: number[] = []
+    for (const members of SIZES) {
+      const rounds = [await measuredRounds(mode, members), publishedRounds(style, members)] as const
+      printRow(style, members, ...rounds.map((figure) => figure.toFixed(1)))
+      measured.push(rounds[0])
+      published.push(rounds[1])
+    }
+    series.push({ name: `${style}, hearsay`, color }, { name: `${style}, published`, color, dashes: '4 4' })
+    lines.push(measured, published)
+  }
+  draw('rounds.svg', series, [{ title: 'Rounds until all members have a write', lines }])
+}
+
+async function compareTraffic(): Promise<void> {
+  const printRow = startTable('mode', 'members', 'ms on a LAN', 'bytes per write', 'idle bytes per second')
+  const results: SimulatedSpread[][] = []
+  for (const { name, gossip } of DEPLOYED) {
+    const bySize: SimulatedSpread[] = []
+    for (const members of SIZES) {
+      const result = await spread({ gossip }, members, 9)
+      const figures = [result.allMs.median ?? Number.NaN, result.bytesPerWrite, result.idle.bytesPerSecond]
+      printRow(name, members, ...figures.map((figure) => figure.toFixed(1)))
+      bySize.push(result)
+    }
+    results.push(bySize)
+  }
+  const linesOf = (figure: (result: SimulatedSpread) => number): number[][] =>
+    results.map((bySize) => bySize.map(figure))
+  draw('modes.svg', DEPLOYED, [
+    { title: 'Bytes per member and write', lines: linesOf((result) => result.bytesPerWrite) },
+    { title: 'Idle bytes per member and second', lines: linesOf((result) => result.idle.bytesPerSecond) },
+  ])
+}
+
+await setUp({})
+await compareRounds()
+await compareTraffic()

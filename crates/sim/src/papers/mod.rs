@@ -7,6 +7,8 @@ pub mod phi;
 mod rounds;
 mod serf;
 mod spread;
+#[cfg(test)]
+mod styles;
 mod svg;
 
 pub use spread::plot;

@@ -99,7 +99,9 @@ fn members_of_different_modes_converge() {
         let mut world = World::new(seed, 27, Config::lan());
         let variants = variants();
         for host in 0..27 {
-            world.configure(host, config(MODES[host % 4], variants[host / 3]));
+            let mut config = config(MODES[host % 4], variants[host / 3]);
+            config.gossip.flush = host % 5 != 1;
+            world.configure(host, config);
         }
         assert_eq!(converges("mixed", &mut world, loss).hot, 0);
     }
@@ -216,4 +218,95 @@ fn the_last_write_of_a_polling_member_spreads_when_it_leaves() {
     world.command(0, |g, now| g.leave(now, Duration::from_secs(5)));
     world.run(Duration::from_secs(2));
     assert_eq!(world.lacking("k"), 0);
+}
+
+fn pure_rounds(mode: Mode, interval: Duration) -> Config {
+    let mut config = config(mode, Interest::Adaptive);
+    (config.gossip.flush, config.gossip.interval, config.anti_entropy.settle_secs) = (false, interval, 60);
+    config
+}
+
+#[test]
+fn each_mode_converges_in_pure_rounds() {
+    for mode in MODES {
+        for loss in [0.0, 0.2] {
+            let mut config = config(mode, Interest::Adaptive);
+            config.gossip.flush = false;
+            let sent = converges(&format!("{mode:?}"), &mut World::new(3, 20, config), loss);
+            assert_eq!(sent.hot, 0, "{mode:?}: rumors grow cold");
+        }
+    }
+}
+
+#[test]
+fn one_exchange_moves_entries_in_both_directions() {
+    let mut world = World::new(9, 2, Config::lan());
+    // Only the first member starts a round in time.
+    for (host, interval) in [200, 60_000].into_iter().enumerate() {
+        world.configure(host, pure_rounds(Mode::PushPull, Duration::from_millis(interval)));
+    }
+    world.start_whole(2);
+    world.write(0, "a", vec![1]);
+    world.write(1, "b", vec![1]);
+    world.run(Duration::from_millis(250));
+    assert_eq!((world.lacking("a"), world.lacking("b"), world.records_sent()), (0, 0, 2));
+}
+
+#[test]
+fn in_pure_rounds_only_an_awaited_write_travels_before_its_round() {
+    for mode in MODES {
+        let mut world = World::new(6, 5, pure_rounds(mode, Duration::from_secs(60)));
+        world.start_whole(5);
+        world.write(0, "k", vec![1]);
+        // The claims about this member must not carry the entry along.
+        world.leave(4, Duration::from_secs(1));
+        world.run(Duration::from_millis(500));
+        assert!((1..4).all(|host| world.get(host, "k").is_none()), "{mode:?}");
+        world.command(0, |g, now| g.spread(now, b"k", None, 3, Duration::from_secs(1)));
+        world.run(Duration::from_millis(50));
+        assert!((1..4).all(|host| world.get(host, "k").is_some()), "{mode:?}");
+    }
+}
+
+#[test]
+fn in_pure_rounds_the_last_write_of_a_member_spreads_when_it_leaves() {
+    for mode in MODES {
+        let mut world = World::new(6, 12, pure_rounds(mode, Duration::from_millis(200)));
+        world.start_whole(12);
+        world.write(0, "k", vec![1]);
+        world.leave(0, Duration::from_secs(5));
+        world.run(Duration::from_secs(3));
+        assert_eq!(world.lacking("k"), 0, "{mode:?}");
+    }
+}
+
+/// The mean time until all members have a write that is flushed, on a network with a delay of 100 ms.
+fn flushed_spread_time(mode: Mode, members: usize, loss: f64) -> Duration {
+    const WRITES: u32 = 20;
+    let mut config = config(mode, Interest::Demers { feedback: true, loss: Loss::Counter, k: 2 });
+    config.anti_entropy.settle_secs = 60;
+    let mut world = World::new(8, members, config);
+    world.checker.audit_every_steps(100_000);
+    world.network.delay = Duration::from_millis(100);
+    world.start_whole(members);
+    world.run(Duration::from_secs(3));
+    world.network.loss = NetworkLoss::Independent(loss);
+    let mut total = Duration::ZERO;
+    for write in 0..WRITES {
+        let key = format!("k{write}");
+        world.write(write as usize % members, &key, vec![1]);
+        let (at_most, every) = (Duration::from_secs(5), Duration::from_millis(5));
+        total += world.run_until(at_most, every, |w| w.lacking(&key) == 0).unwrap_or(at_most);
+    }
+    total / WRITES
+}
+
+#[test]
+fn with_the_flush_push_pull_over_random_peers_is_the_fastest_style() {
+    for (members, loss) in [(16, 0.0), (16, 0.1), (256, 0.0), (256, 0.1)] {
+        let times =
+            [Mode::PushPull, Mode::Push, Mode::PullOnly].map(|mode| flushed_spread_time(mode, members, loss));
+        println!("{members} members, loss {loss}: {times:?}");
+        assert!(times.is_sorted(), "{members} members, loss {loss}: {times:?}");
+    }
 }
