@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use hearsay_locks::types::LockRule;
 use hearsay_proto::gossip::RecoveryStatus;
+use hearsay_proto::saved_rows::Write;
 use hearsay_proto::{Config, Event};
 
 use super::absences::SECOND;
@@ -10,6 +12,7 @@ use super::absent_voters::{force_leave, problem};
 use super::recovery_tests::{operate, status};
 use super::restarts::Deployment;
 use super::users::Users;
+use crate::world::World;
 
 /// Whether the member of `host` gets a lock within this time.
 fn locks(deployment: &mut Deployment, host: usize, seconds: u32) -> bool {
@@ -32,6 +35,7 @@ fn cluster(members: usize, config: Config) -> Deployment {
     let mut deployment = Deployment { users, seeds: vec![0, 1, 2] };
     (0..members).for_each(|host| deployment.start(host));
     deployment.users.run_for(SECOND * 10);
+    deployment.users.world.command(0, |gossip, now| gossip.permit_bootstrap(now, SECOND * 10));
     assert!(locks(&mut deployment, 0, 10));
     deployment.users.run_for(SECOND * 5);
     deployment
@@ -179,4 +183,79 @@ fn the_coordinator_of_two_voters_waits_for_the_other_after_a_crash() {
     deployment.users.world.network.partition(|host| u32::from(host == 1));
     [0, 2].into_iter().for_each(|host| deployment.start(host));
     assert!(!locks(&mut deployment, 0, 30) && locks(&mut deployment, 1, 5));
+}
+
+fn manual(mut config: Config) -> Config {
+    config.locks.is_bootstrap_manual = true;
+    config
+}
+
+#[test]
+fn slow_a_large_cluster_with_manual_bootstrap_resumes_after_a_power_failure() {
+    const MEMBERS: usize = 150;
+    let mut deployment = cluster(MEMBERS, manual(Config::lan()));
+    for host in 0..MEMBERS {
+        deployment.users.world.vanish(host);
+        deployment.users.world.move_address(host);
+    }
+    (0..MEMBERS).for_each(|host| deployment.start(host));
+    assert!(locks(&mut deployment, MEMBERS - 1, 25));
+}
+
+#[test]
+fn no_peer_learns_of_a_resumed_group_before_its_coordinator_has_saved_it() {
+    let is_announced_unsaved = |without| {
+        let mut config = manual(Config::lan());
+        config.locks.without = without;
+        let mut deployment = cluster(3, config);
+        for host in 0..3 {
+            deployment.users.world.vanish(host);
+            deployment.users.world.hosts[host].disk.as_mut().unwrap().latency = SECOND;
+        }
+        (0..3).for_each(|host| deployment.start(host));
+        let world = &mut deployment.users.world;
+        let term_of = |world: &World, host| world.gossip(host).unwrap().locks_term().cloned();
+        world.run_until(SECOND * 30, SECOND / 100, |world| {
+            (0..3).filter_map(|host| term_of(world, host)).count() > 1
+        });
+        let group = (0..3).find_map(|host| term_of(world, host)).unwrap().group;
+        let is_saved = |row: &Write| matches!(row, Write::Vote { saved, .. } if saved.vote.group == group);
+        let is_unsaved =
+            !world.hosts.iter().flat_map(|host| &host.disk).any(|disk| disk.other_rows().any(is_saved));
+        assert!(locks(&mut deployment, 0, 60));
+        is_unsaved
+    };
+    assert!(!is_announced_unsaved(None) && is_announced_unsaved(Some(LockRule::SaveFirst)));
+}
+
+#[test]
+fn only_the_switches_let_a_closed_port_or_an_address_stand_in_for_a_directory() {
+    for (rule, is_replaced) in [(LockRule::PortsProveNothing, false), (LockRule::AddressesProveNothing, true)]
+    {
+        for without in [None, Some(rule)] {
+            let mut config = manual(Config::lan());
+            config.locks.without = without;
+            let mut deployment = cluster(3, config);
+            (0..3).for_each(|host| deployment.stop(host, false));
+            deployment.users.world.empty_disk(2, Duration::from_millis(5));
+            (0..if is_replaced { 3 } else { 2 }).for_each(|host| deployment.start(host));
+            assert_eq!(locks(&mut deployment, 0, 30), without.is_some(), "{rule:?}");
+        }
+    }
+}
+
+#[test]
+fn each_remedy_ends_the_wait_for_a_directory() {
+    let lose = || {
+        let mut deployment = cluster(3, manual(Config::lan()));
+        (0..3).for_each(|host| deployment.users.world.vanish(host));
+        (0..2).for_each(|host| deployment.start(host));
+        assert!(!locks(&mut deployment, 1, 15));
+        deployment
+    };
+    let mut deployment = lose();
+    assert!(operate(&mut deployment.users, &[0]) && locks(&mut deployment, 1, 15));
+    let mut deployment = lose();
+    deployment.users.world.command(0, |gossip, now| gossip.permit_bootstrap(now, SECOND * 15));
+    assert!(locks(&mut deployment, 0, 15));
 }

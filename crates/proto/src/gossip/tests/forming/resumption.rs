@@ -3,6 +3,7 @@
 use hearsay_locks::types::LocksConfig;
 
 use super::*;
+use crate::shared::saved_rows::Write;
 use crate::shared::wire::{Directories, LAST_VOTERS_MAX, LastVoter, kind_name};
 
 const SEEDS: [usize; 3] = [0, 1, 2];
@@ -62,23 +63,31 @@ fn a_new_cluster_with_storage_still_needs_an_operator_after_any_restart() {
 }
 
 #[test]
-fn a_group_resumes_without_a_lock_request_and_with_higher_tokens() {
+fn a_group_resumes_without_a_lock_request_also_at_new_addresses() {
     let mut world = bootstrapped();
-    assert!(world.locks(0, secs(5)));
     for (round, is_graceful) in [(1, false), (2, true)] {
-        let before = world.last_token(0);
         if is_graceful {
             SEEDS.iter().for_each(|host| world.stop(*host));
         }
-        for host in SEEDS {
-            world.hosts[host].ahead_ms -= MONTH_MS / 4;
-            world.hosts[host].address.set_ip([10, 0, round, host as u8 + 1].into());
-        }
+        SEEDS
+            .iter()
+            .for_each(|host| world.hosts[*host].address.set_ip([10, 0, round, *host as u8 + 1].into()));
         world.boot_manual(&SEEDS);
         world.run_until(secs(5), |world| SEEDS.iter().all(|host| world.has_group(*host)));
-        assert!(world.updates(0, secs(10)) && world.locks(0, secs(5)));
-        assert!(world.last_token(0) > before);
+        assert!(world.updates(0, secs(10)), "round {round}");
         assert_eq!(world.hosts[1].gossip.bootstrap_problem(), None);
+    }
+}
+
+#[test]
+fn a_resumed_group_has_higher_tokens_although_the_clocks_were_set_back() {
+    let mut world = bootstrapped();
+    assert!(world.locks(0, secs(5)));
+    for _ in 0..2 {
+        let before = world.last_token(0);
+        SEEDS.iter().for_each(|host| world.hosts[*host].ahead_ms -= MONTH_MS / 4);
+        world.boot_manual(&SEEDS);
+        assert!(world.locks(0, secs(15)) && world.last_token(0) > before);
     }
 }
 
@@ -160,6 +169,19 @@ fn a_copy_of_a_directory_does_not_count() {
         assert!(!world.locks(3, secs(12)));
         assert!(world.advice(3).ends_with("`hearsay force-leave m2`"), "{}", world.advice(3));
     }
+}
+
+#[test]
+fn a_vote_that_was_saved_without_its_terms_does_not_count() {
+    let mut world = bootstrapped();
+    for row in world.hosts[2].disk.as_mut().unwrap().values_mut() {
+        if let Write::Vote { saved, .. } = row {
+            saved.terms = None;
+        }
+    }
+    world.boot_manual(&SEEDS);
+    assert!(!world.locks(0, secs(12)));
+    assert!(world.advice(0).ends_with("`hearsay force-leave m2`"), "{}", world.advice(0));
 }
 
 #[test]

@@ -41,7 +41,9 @@ impl Forming {
             self.last_voters.add_terms(terms);
         }
         let me = cx.view.roster.my_id();
-        for id in saved.iter().map(|instance| instance.vote.id).chain([me]) {
+        // Early releases saved a vote without its terms, so it may hide a later one.
+        let complete = saved.iter().filter(|instance| instance.terms.is_some() || instance.vote.group == 0);
+        for id in complete.map(|instance| instance.vote.id).chain([me]) {
             self.last_voters.add_holder(id, me, cx.view.roster);
         }
     }

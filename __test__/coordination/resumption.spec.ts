@@ -1,0 +1,120 @@
+// Tests how locks resume from storage with manual bootstrap, and what an operator is told meanwhile.
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type ExecutionContext } from 'ava'
+import { forceLeaveWarning } from '../../ts/health/force-leave.js'
+import { Cluster, type Problem } from '../../ts/index.js'
+import { hearsay } from '../support/cli.js'
+import { until } from '../support/until.js'
+
+const NAMES = ['web-1', 'web-2', 'web-10']
+const wait = { timeoutMs: 60_000 }
+const problem = (cluster: Cluster, code: string): Problem | undefined =>
+  cluster.health().problems.find((found) => found.code === code)
+
+/** Returns a function that starts members with manual bootstrap. Each has the directory of its name, unless it is diskless. */
+async function deployment(
+  t: ExecutionContext,
+  diskless?: string,
+): Promise<(names: string[]) => Promise<Cluster[]>> {
+  const directory = await mkdtemp(join(tmpdir(), 'hearsay-test-'))
+  const started: Cluster[] = []
+  t.teardown(async () => {
+    await Promise.all(started.map((cluster) => cluster.stop()))
+    await rm(directory, { recursive: true, force: true })
+  })
+  return async (names) => {
+    const members: Cluster[] = []
+    for (const name of names) {
+      const seeds = members.slice(0, 1).map((seed) => seed.self.address)
+      const storage = name === diskless ? undefined : { path: join(directory, name) }
+      const locks = { bootstrap: 'manual' } as const
+      const member = await Cluster.start({
+        failureDetector: { patienceMs: 30_000 },
+        name,
+        seeds,
+        bind: '127.0.0.1:0',
+        storage,
+        locks,
+        logger: {},
+      })
+      members.push(member)
+      started.push(member)
+    }
+    await Promise.all(members.map((member) => member.ready({ members: names.length, ...wait })))
+    return members
+  }
+}
+
+async function bootstrap(members: Cluster[]): Promise<number> {
+  const [first] = members as [Cluster]
+  await first.bootstrapLocks(wait)
+  await until(() => members.every((member) => member.voters().length === members.length))
+  return first.lock('job', ({ token }) => token, wait)
+}
+
+async function leaveInTurn(members: Cluster[]): Promise<void> {
+  for (const member of members) await member.leave({ timeoutMs: 20_000 })
+}
+
+test('locks resume without an operator once all directories are back', async (t) => {
+  const start = await deployment(t)
+  const before = await start(NAMES)
+  const token = await bootstrap(before)
+  t.is(problem(before[0] as Cluster, 'voters-without-storage'), undefined)
+  await leaveInTurn(before)
+  const [first] = (await start(NAMES)) as [Cluster]
+  t.true((await first.lock('job', (held) => held.token, wait)) > token)
+  t.is(problem(first, 'locks-not-bootstrapped'), undefined)
+})
+
+test('health names the voter whose directory is missing, and a command that works', async (t) => {
+  const start = await deployment(t)
+  const before = await start(NAMES)
+  await bootstrap(before)
+  await leaveInTurn(before)
+  const [first] = (await start(NAMES.slice(0, 2))) as [Cluster]
+  // The answers change while the two members merge and learn of each other's directories.
+  let waits: Problem[] = []
+  await until(() => {
+    waits = first.health().problems.filter(({ code }) => code === 'locks-not-bootstrapped')
+    return waits.length === 1 && waits[0]?.member === 'web-10'
+  })
+  const command = waits[0]?.remedy.split(': hearsay ').at(-1) ?? ''
+  t.is(command, 'force-leave web-10')
+  const refusal = (): Promise<string> =>
+    first.lock('job', () => t.fail('granted'), { timeoutMs: 200 }).catch(({ message }) => message)
+  await until(async () => /last voters: web-10;.*`hearsay force-leave web-10`$/.test(await refusal()))
+  await until(() => forceLeaveWarning(first, 'web-10')?.endsWith('two holders'))
+  t.is(forceLeaveWarning(first, 'web-1'), null)
+
+  const env = { HEARSAY_HTTP: (await first.listen({ port: 0 })).url }
+  const { code, stderr } = await hearsay(command.split(' '), env)
+  t.is(code, 0, stderr)
+  t.is(await first.lock('job', () => 'granted', wait), 'granted')
+})
+
+test('a member with storage warns of a voter without it, and names both remedies', async (t) => {
+  const members = await (await deployment(t, 'web-2'))(NAMES)
+  await bootstrap(members)
+  const [first, diskless] = members as [Cluster, Cluster]
+  await until(() => problem(first, 'voters-without-storage'))
+  const found = problem(first, 'voters-without-storage')
+  t.like(found, { severity: 'warning', evidence: { detail: 'web-2' } })
+  t.regex(found?.remedy ?? '', /`storage`.*voter: false/)
+  t.is(problem(diskless, 'voters-without-storage'), undefined)
+})
+
+test('the warning of forceLeave does not find a name within another', (t) => {
+  const detail = 'a majority of the members must answer before the first lock; dead: web-10'
+  const problems = [{ code: 'no-lock-quorum', evidence: { detail } }]
+  const view = {
+    health: () => ({ problems }),
+    member: (name: string) => ({ liveness: name === 'web-10' ? 'dead' : 'alive' }),
+    phi: () => 0,
+    voters: () => [],
+  } as unknown as Cluster
+  t.is(forceLeaveWarning(view, 'web-1'), null)
+  t.regex(forceLeaveWarning(view, 'web-10') ?? '', /two holders/)
+})
