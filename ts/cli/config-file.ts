@@ -41,11 +41,16 @@ function positionOfError(text: string, message: string): number | undefined {
   return position === undefined ? undefined : Number(position)
 }
 
+/** Whether a backslash starts no JSON escape sequence, as in a Windows path. */
+function hasInvalidEscape(text: string): boolean {
+  const withoutEscapedBackslashes = text.replaceAll('\\\\', '')
+  return /\\(?!["/bfnrt]|u[\da-fA-F]{4})/.test(withoutEscapedBackslashes)
+}
+
 function describeSyntaxError(text: string, message: string): string {
   const position = positionOfError(text, message)
   const place = position === undefined ? '' : ` in line ${text.slice(0, position).split('\n').length}`
-  const hasSingleBackslash = /\\(?!["/bfnrt]|u[\da-fA-F]{4})/.test(text.replaceAll('\\\\', ''))
-  return `the file is not valid JSON${place}; ${hasSingleBackslash ? BACKSLASH_HINT : SYNTAX_HINT}`
+  return `the file is not valid JSON${place}; ${hasInvalidEscape(text) ? BACKSLASH_HINT : SYNTAX_HINT}`
 }
 
 function parseOptions(text: string): Options {

@@ -9,10 +9,21 @@ const RISES_MAX = 3
 const RISE_POINTS_MAX = 400
 /** A rise gets a new point when phi has grown by this much. */
 const RISE_PHI_STEP = 0.05
+/** Keeps each point finite, because JSON has no infinity. */
+const RISE_PHI_MAX = 999
 /** An acknowledgement of an older heartbeat than this is taken to answer a one-off heartbeat. */
 const UNACKNOWLEDGED_MAX = 32
 
 const pair = (from: string, to: string): string => `${from} ${to}`
+const toHundredths = (value: number): number => Math.round(100 * value) / 100
+
+/** The phi that `observer` measures for a silenced member; null once it no longer measures one. */
+function measuredPhi(fleet: Fleet, observer: Node, member: string): number | null {
+  if (!fleet.connected.includes(observer) || fleet.node(member).condition !== 'silenced') return null
+  // For a suspect, `phi` returns what other members reported, not a measurement.
+  if (observer.cluster.member(member)?.liveness !== 'alive') return null
+  return observer.cluster.phi(member)
+}
 
 /** Measures the intervals at which heartbeats arrive, and how phi rises once they have stopped. */
 export class HeartbeatTracker {
@@ -53,7 +64,8 @@ export class HeartbeatTracker {
     this.#lastArrival.set(pair(from, to), at)
     if (previous === undefined) return
     const intervals = getOrMake(this.#intervals, from, () => [])
-    if (intervals.push([Math.round(at), Math.round(at - previous)]) > INTERVALS_MAX) intervals.shift()
+    intervals.push([Math.round(at), Math.round(at - previous)])
+    if (intervals.length > INTERVALS_MAX) intervals.shift()
   }
 
   /** Starts following the phi that one peer has for a member that was just silenced. */
@@ -63,24 +75,23 @@ export class HeartbeatTracker {
     })
     if (observer === undefined) return
     const rise: Rise = { member, jitterMs, points: [] }
-    if (this.#rises.push(rise) > RISES_MAX) this.#rises.shift()
+    this.#rises.push(rise)
+    if (this.#rises.length > RISES_MAX) this.#rises.shift()
     this.#rising = { rise, observer }
   }
 
+  /** Adds a point to the rise that is being followed, or stops following it. */
   sample(fleet: Fleet, at: number): void {
     if (this.#rising === undefined) return
     const { rise, observer } = this.#rising
     const { member, points } = rise
-    const isWatching = fleet.connected.includes(observer) && fleet.node(member).condition === 'silenced'
-    // For a suspect, `phi` returns what other members reported, not a measurement.
-    const isAlive = isWatching && observer.cluster.member(member)?.liveness === 'alive'
-    const phi = isAlive ? observer.cluster.phi(member) : null
+    const phi = measuredPhi(fleet, observer, member)
     const lastPhi = points.at(-1)?.[1] ?? Number.NEGATIVE_INFINITY
     if (phi === null || lastPhi > this.#threshold || points.length >= RISE_POINTS_MAX) {
       this.#rising = undefined
     } else if (phi >= lastPhi + RISE_PHI_STEP) {
       const silentMs = at - (this.#lastArrival.get(pair(member, observer.name)) ?? at)
-      points.push([Math.round(silentMs), Math.round(100 * Math.min(999, phi)) / 100])
+      points.push([Math.round(silentMs), toHundredths(Math.min(RISE_PHI_MAX, phi))])
     }
   }
 }

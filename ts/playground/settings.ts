@@ -2,6 +2,8 @@ import type { ClusterOptions } from '../options/options.js'
 import { PRESETS, type Settings } from './model.js'
 
 const DEFAULT_SETTLE_MS = 3_000
+/** In push-pull, a member stops spreading a rumor after this many contacts with peers that already had it. */
+const NEEDLESS_CONTACTS_MAX = 2
 
 /** hearsay's algorithms, with rounds and a network that are slow enough to watch. */
 export const INITIAL_SETTINGS: Settings = {
@@ -17,8 +19,9 @@ export const INITIAL_SETTINGS: Settings = {
 function rumorOptionsOf({ mode, flush, hotRounds }: Settings): ClusterOptions['gossip'] {
   if (mode === 'tree') return {}
   if (hotRounds > 0) return { flush, rumor: { feedback: false, loss: 'counter', k: hotRounds } }
+  if (mode !== 'push-pull') return { flush }
   // With the flush, only a stopping rule turns off the relay tree.
-  return mode === 'push-pull' ? { flush, rumor: { feedback: true, loss: 'counter', k: 2 } } : { flush }
+  return { flush, rumor: { feedback: true, loss: 'counter', k: NEEDLESS_CONTACTS_MAX } }
 }
 
 /** Returns the options of `Cluster.start` for these settings. Those of the network are injected faults instead. */

@@ -36,32 +36,43 @@ export class WalkTracker {
       return
     }
     const session = this.#sessionOf(packet)
-    session?.add(packet)
-    // The only key of the shown session can turn out to be outdated.
-    const isReplaceable = this.#awaitsNext || this.#shown?.view.keys.length === 0
-    if (!isReplaceable || session === this.#shown || !session?.view.keys.length) return
-    this.#shown = session
-    this.#awaitsNext = false
+    if (session === undefined) return
+    session.add(packet)
+    this.#considerShowing(session)
   }
 
+  #considerShowing(session: Session): void {
+    if (session === this.#shown || session.view.keys.length === 0) return
+    // The only key of the shown session can turn out to be outdated.
+    const isShownEmpty = this.#shown?.view.keys.length === 0
+    if (this.#awaitsNext || isShownEmpty) {
+      this.#shown = session
+      this.#awaitsNext = false
+    }
+  }
+
+  /** The session that a packet belongs to. A request that continues no session starts one. */
   #sessionOf(packet: Packet): Session | undefined {
     const { from, to, messages } = packet
-    const startedBy = (requester: string, responder: string): Session[] =>
-      this.#sessions.filter(({ view }) => view.requester === requester && view.responder === responder)
-    for (const { kind, seq, salt } of messages) {
-      if (seq === undefined) continue
-      if (kind === 'diff') return startedBy(to, from).find((session) => session.hasRequest(seq))
-      const [latest] = startedBy(from, to)
-      const continues =
-        kind === 'walk' ? latest?.salt === salt : latest !== undefined && listsIn(latest, packet)
-      return continues ? latest : this.#start(packet, salt)
-    }
-    return [...startedBy(from, to), ...startedBy(to, from)].find((session) => session.expects(packet))
+    const ofSender = this.#startedBy(from, to)
+    const ofReceiver = this.#startedBy(to, from)
+    const { kind, seq, salt } = messages.find((message) => message.seq !== undefined) ?? {}
+    if (seq === undefined) return [...ofSender, ...ofReceiver].find((session) => session.expects(packet))
+    if (kind === 'diff') return ofReceiver.find((session) => session.hasRequest(seq))
+    const [latest] = ofSender
+    const continues =
+      kind === 'walk' ? latest?.salt === salt : latest !== undefined && listsIn(latest, packet)
+    return continues ? latest : this.#start(packet, salt)
+  }
+
+  #startedBy(requester: string, responder: string): Session[] {
+    return this.#sessions.filter(({ view }) => view.requester === requester && view.responder === responder)
   }
 
   #start(packet: Packet, salt: number | undefined): Session {
     const session = new Session(packet, salt)
-    if (this.#sessions.unshift(session) > SESSIONS_MAX) this.#sessions.pop()
+    this.#sessions.unshift(session)
+    if (this.#sessions.length > SESSIONS_MAX) this.#sessions.pop()
     return session
   }
 }

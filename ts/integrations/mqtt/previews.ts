@@ -11,7 +11,7 @@ import type { Inbound } from '../../messages/inbound.js'
 const STORED_IDS_TOPIC = 'retained'
 /** How often previews that are at least this old are compared with the replica of their sender. */
 const CHECK_INTERVAL_MS = 5_000
-/** Minimum lifetime of a preview whose sender is gone or cannot answer. */
+/** Minimum TTL of a preview whose sender is gone or cannot answer. */
 const UNVERIFIED_TTL_MS = 10_000
 const KEYS_PER_REQUEST = 500
 /** Capacity for previews: their payloads, plus `PREVIEW_OVERHEAD_BYTES` for each. */

@@ -20,7 +20,9 @@ export function connectPlayerBar(active: () => Player): void {
 
 export function drawPlayerBar(player: Player, narration: string): void {
   const { steps, position, isAtEnd, isPlaying } = player
-  setText(byId('play'), steps.length === 0 ? 'Play' : isAtEnd ? 'Replay' : isPlaying ? 'Pause' : 'Play')
+  const action = isPlaying ? 'Pause' : 'Play'
+  const label = isAtEnd ? 'Replay' : action
+  setText(byId('play'), steps.length === 0 ? 'Play' : label)
   setEnabled('play', steps.length > 0)
   setEnabled('step-back', position > 0)
   setEnabled('step-on', !isAtEnd)

@@ -75,7 +75,8 @@ export function spreadScene(spread: Spread, player: Player): Scene {
 
 function roleOf({ records, requested, offered }: WalkPacket): Role {
   if (records > 0) return 'repaired'
-  return offered > 0 ? 'summary' : requested > 0 ? 'request' : 'compare'
+  if (offered > 0) return 'summary'
+  return requested > 0 ? 'request' : 'compare'
 }
 
 export function walkScene({ requester, responder, packets }: Walk, player: Player): Scene {

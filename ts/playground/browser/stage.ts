@@ -11,6 +11,12 @@ import type { Scene } from './scene.js'
 const NAMED_RADIUS_MIN = 17
 /** Captions would cover each other in a crowd. */
 const CROWDED_RADIUS = 18
+/** Pixels between a member's edge and its caption. */
+const CAPTION_GAP = { x: 11, y: 14 }
+/** A caption is centered while the horizontal part of its direction is at most this. */
+const CENTERED_DX_MAX = 0.2
+/** A member whose angle has a smaller sine is in the upper half of the circle, not level with its center. */
+const UPPER_HALF_SINE = -0.1
 
 /** The element of each member. It is kept, so that it keeps the focus and moves smoothly. */
 const elements = new Map<string, SVGElement>()
@@ -55,11 +61,21 @@ function holdingOf({ name, hasWrite }: MemberView, scene: Scene): { classes: str
   }
 }
 
+function textAnchorOf(dx: number): string {
+  if (dx > CENTERED_DX_MAX) return 'start'
+  if (dx < -CENTERED_DX_MAX) return 'end'
+  return 'middle'
+}
+
 /** Puts a caption outside the circle if there is room, and otherwise above or below its member. */
 function placeCaption(caption: Element, { angle, radius, hasRoom }: Place): void {
-  const [dx, dy] = hasRoom ? [Math.cos(angle), Math.sin(angle)] : [0, Math.sin(angle) < -0.1 ? -1 : 1]
-  const anchor = dx > 0.2 ? 'start' : dx < -0.2 ? 'end' : 'middle'
-  setAttributes(caption, { x: dx * (radius + 11), y: dy * (radius + 14), 'text-anchor': anchor })
+  const upOrDown = Math.sin(angle) < UPPER_HALF_SINE ? -1 : 1
+  const [dx, dy] = hasRoom ? [Math.cos(angle), Math.sin(angle)] : [0, upOrDown]
+  setAttributes(caption, {
+    x: dx * (radius + CAPTION_GAP.x),
+    y: dy * (radius + CAPTION_GAP.y),
+    'text-anchor': textAnchorOf(dx),
+  })
 }
 
 function drawMember(member: MemberView, place: Place, isSelected: boolean, scene: Scene): void {

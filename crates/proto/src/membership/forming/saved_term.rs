@@ -240,6 +240,15 @@ impl Forming {
     }
 
     fn look_for_saved_voters(&self, cx: &mut Context<'_>, awaited: &[MemberId]) {
+        self.check_ports_of_voters(cx, awaited);
+        // The answers name the processes that have used a directory, and the voters that an operator gave up.
+        for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
+            self.report_saved_voters(cx, to, true);
+        }
+    }
+
+    /// Checks the ports of the voters on this machine, and has a peer on each other machine check those there.
+    fn check_ports_of_voters(&self, cx: &mut Context<'_>, awaited: &[MemberId]) {
         let addresses = awaited.iter().filter_map(|id| Some(self.saved_term.record_of(*id)?.address));
         let addresses = addresses.filter(|at| !at.ip().is_unspecified());
         let (local, remote): (Vec<_>, Vec<_>) = addresses.partition(|at| trusts_refusal(&cx.view, *at));
@@ -252,10 +261,6 @@ impl Forming {
             if let Some(to) = pick_neighbor(cx.view.roster, ip, self.saved_term.checks) {
                 self.report_saved_term(cx, to);
             }
-        }
-        // The answers name the processes that have used a directory, and the voters that an operator gave up.
-        for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
-            self.report_saved_voters(cx, to, true);
         }
     }
 

@@ -64,8 +64,9 @@ impl LastVoters {
         }
         // A proposal may have been decided, until another term takes its tokens.
         if let Some((_, proposal)) = &terms.accepted {
+            let last_base_before = proposal.base.saturating_sub(1);
             for id in &proposal.voters {
-                self.add_voter(*id, proposal.base.saturating_sub(1));
+                self.add_voter(*id, last_base_before);
             }
         }
     }

@@ -20,7 +20,7 @@ pub enum Stop {
     Mixed,
 }
 
-/// When the servers of the members that keep running are cut off from the other servers.
+/// When the servers of the members that keep running are partitioned from the other servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Split {
     Never,
@@ -34,7 +34,7 @@ pub enum Operation {
     /// server.
     Restart { staying: usize, stop: Stop, moves: bool, split: Split },
     /// The members restart one at a time. With `cuts_first`, the first updated member leads the job, and its server
-    /// is then cut off.
+    /// is then partitioned.
     Rollout { stop: Stop, moves: bool, changes_profile: bool, cuts_first: bool },
     /// One member leaves for good, and a rollout gives the others the shorter list of seeds.
     Retire,
