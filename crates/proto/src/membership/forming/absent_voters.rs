@@ -62,7 +62,21 @@ fn is_voter(locks: &Locks, id: MemberId) -> bool {
 /// The voters of which only a peer may be able to tell whether they still run.
 fn absent_voters<'a>(view: &'a View<'_>, locks: &'a Locks) -> impl Iterator<Item = MemberId> + 'a {
     let is_enabled = !view.config.locks.lacks(LockRule::UnknownVoters);
-    locks.known_voters().filter(move |id| is_enabled && !view.is_known(*id) && !locks.counts_as_exited(*id))
+    // The member table can list the voters of the previous group as dead, although their directories are back.
+    let is_dead_rival = |id: MemberId| {
+        view.config.locks.is_bootstrap_manual
+            && !view.roster.is_live(id)
+            && locks.term().is_some_and(|term| !term.voters.contains(&id))
+    };
+    let is_absent = move |id: MemberId| !view.is_known(id) || is_dead_rival(id);
+    locks.known_voters().filter(move |id| is_enabled && is_absent(*id) && !locks.counts_as_exited(*id))
+}
+
+/// With manual bootstrap, whether this member has the directory of the process `id`, which has therefore exited.
+/// A resumed group needs this evidence when a member still reports the previous group's term (`L33`).
+fn holds_directory_of(cx: &Context<'_>, id: MemberId) -> bool {
+    cx.view.config.locks.is_bootstrap_manual
+        && cx.locks.saved_instances().iter().any(|saved| saved.vote.id == id)
 }
 
 impl Forming {
@@ -87,7 +101,12 @@ impl Forming {
         for voter in std::mem::take(&mut self.absent.early).iter().rev() {
             self.handle_voter_record(cx, voter);
         }
-        let absent = Vec::from_iter(absent_voters(&cx.view, cx.locks));
+        let (predecessors, absent): (Vec<_>, Vec<_>) =
+            absent_voters(&cx.view, cx.locks).partition(|id| holds_directory_of(cx, *id));
+        for id in predecessors {
+            self.absent.kept.insert(id);
+            cx.locks.handle_peer(cx.at(), id, Presence::Exited);
+        }
         if absent.is_empty() {
             return;
         }
@@ -114,7 +133,8 @@ impl Forming {
 
     /// Sends what this member knows about the voter `id`, if anything.
     pub fn report_voter(&self, cx: &mut Context<'_>, to: MemberId, id: MemberId) {
-        let (has_exited, counts_as_exited) = (cx.locks.has_exited(id), cx.locks.counts_as_exited(id));
+        let has_exited = cx.locks.has_exited(id) || holds_directory_of(cx, id);
+        let counts_as_exited = has_exited || cx.locks.counts_as_exited(id);
         let record = self.record_of_any(cx.view.roster, id);
         if counts_as_exited || record.is_some() {
             let voter = VoterRecord { has_exited, counts_as_exited, is_removed: false, id, record };
@@ -166,7 +186,7 @@ impl Forming {
         } else if voter.counts_as_exited {
             cx.locks.presume_exit(cx.at(), id, cx.at());
         }
-        if let Some(record) = &voter.record {
+        if let Some(record) = voter.record.as_ref().filter(|_| !cx.view.is_known(id)) {
             self.with_exits(cx, |exits, _| exits.handle_reported(id, record));
         }
     }

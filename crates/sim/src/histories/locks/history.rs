@@ -384,6 +384,10 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     config.locks.blocked_max = [2_000_000, 30_000_000][rng.below(2)];
     config.locks.without = options.without;
     config.locks.is_bootstrap_manual = options.is_manual;
+    if options.is_manual {
+        // A tiny table of exits would reach the limit of `L33`, which takes over 1,024 exits in production.
+        config.locks.tables = Config::lan().locks.tables;
+    }
     let mut c = Cluster::new(rng.u64(), hosts, config, true);
     c.trace = options.trace;
     c.zones = super::cluster::zones_of(seed);

@@ -30,6 +30,36 @@ fn with_manual_bootstrap_locks_stay_exclusive_and_resume_once_all_directories_ar
     assert_eq!(run_many(crate::sweep_sample(0..12, 0..300), 1, &options).failures, []);
 }
 
+/// The voters return at new addresses, so only their directories show that they have exited (`L33`).
+#[test]
+fn a_resumed_group_grants_locks_although_a_member_reports_the_previous_term() {
+    const BYSTANDER: usize = 3;
+    let second = Duration::from_secs(1);
+    let mut config = Config::lan();
+    config.locks.is_bootstrap_manual = true;
+    let mut c = Cluster::new(1, BYSTANDER + 1, config.clone(), false);
+    config.locks.declines_to_vote = true;
+    c.world.configure(BYSTANDER, config);
+    c.add_disks(Duration::from_millis(5));
+    (0..=BYSTANDER).for_each(|host| c.start(host));
+    c.bootstrap_manually();
+    c.run_for(second * 10);
+    c.world.network.partition(|host| u32::from(host == BYSTANDER));
+    for host in 0..BYSTANDER {
+        c.crash(host);
+        c.world.move_address(host);
+    }
+    (0..BYSTANDER).for_each(|host| c.start(host));
+    let has_resumed = |c: &Cluster| c.check.borrow().terms().filter(|term| term.number == 1).count() == 2;
+    c.run_up_to(second * 30, second / 100, has_resumed);
+    assert!(has_resumed(&c));
+    c.world.network.heal();
+    c.join(BYSTANDER, 0);
+    c.lock(0, 1, second * 60).unwrap();
+    c.run_for(second * 60);
+    assert_eq!((c.check.borrow().granted.len(), c.has_failed()), (2, false), "{}", c.states());
+}
+
 /// Only a member that waits for no saved voter has the address at which one of them was replaced (`L31`).
 #[test]
 fn an_initiator_learns_the_addresses_of_the_saved_voters_from_its_peers() {
