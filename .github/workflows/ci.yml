@@ -127,6 +127,9 @@ jobs:
           path: native
       - run: npm ci
       - run: node scripts/build/compile.mjs
+      - name: Redis, for the differential tests
+        if: runner.os == 'Linux'
+        run: sudo apt-get update && sudo apt-get install -y redis-server
       - name: Tests, the packed package among them
         run: node scripts/test/every-file.mjs
       - name: Packed, installed and run

@@ -9,7 +9,7 @@ import { Cluster } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
 import { freeAddress, freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import { createSteadyCluster, LONG_LEASES } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { settleVoters, untilAllVote } from '../support/voters.js'
 
@@ -50,7 +50,7 @@ async function withoutTheLastMember(t: ExecutionContext, afterStop?: (address: s
   async function start(name: string, seed?: Cluster): Promise<Cluster> {
     const seeds = seed === undefined ? [] : [seed.self.address]
     const [bind, storage] = [await freeAddress(), { path: join(directory, name) }]
-    const cluster = await Cluster.start({ name, seeds, bind, storage, logger: {} })
+    const cluster = await Cluster.start({ ...LONG_LEASES, name, seeds, bind, storage, logger: {} })
     started.push(cluster)
     return cluster
   }

@@ -6,7 +6,7 @@ import test from 'ava'
 import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
+import { createSteadyCluster, DEFAULT_DETECTION, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Makes every member claim every key concurrently. Returns the winners of each key. */
@@ -62,8 +62,8 @@ test('each side of a partition grants a claim once, unless it has fewer than min
   t.true(both.flat().every((got) => got.length === 1))
   tc.heal()
   await tc.converged({ timeoutMs: 60_000 })
-  t.false(await a.claim('both 0'))
-  t.false(await d.claim('most 0'))
+  t.false(await a.claim('both 0', PATIENT))
+  t.false(await d.claim('most 0', PATIENT))
 })
 
 test.serial('a member that has reached one seed waits for the other before it claims', async (t) => {
@@ -137,9 +137,9 @@ test('a member whose store is too full to back up claims reports no failing resp
   a.state.set('only', 1)
   const full = await tc.add({ limits: { entriesMax: 1 } })
   await until(() => full.state.has('only'))
-  for (const key of jobs('full', 40)) t.true(await a.claim(key))
+  for (const key of jobs('full', 40)) t.true(await a.claim(key, PATIENT))
   t.false(full.health().problems.some(({ code }) => code === 'work-failing'))
-  t.false(await a.claim('full 0'))
+  t.false(await a.claim('full 0', PATIENT))
 })
 
 test('a free key is granted right after an unresponsive member is declared dead', async (t) => {

@@ -1,11 +1,13 @@
 import { getEventListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
+import { nativeOf } from '../../ts/addon/natives.js'
 import { type LeadHost, type Leading, lead } from '../../ts/coordination/lead.js'
 import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Cluster } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { staggerTests } from '../support/stagger.js'
+import { LONG_LEASES, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
@@ -202,25 +204,16 @@ test('event loop liveness is reported to the engine only while a lock is held', 
   t.is(addon.attended, attended)
 })
 
-test('a lock is kept with the smallest blockedMaxMs while the event loop runs', async (t) => {
+test('a lock is kept for longer than blockedMaxMs while the event loop runs', async (t) => {
+  await using cluster = await Cluster.start({ ...LONG_LEASES, locks: { blockedMaxMs: OUTLASTS_STALL_MS } })
+  await using held = await cluster.lock('key', PATIENT)
+  await sleep(1.5 * OUTLASTS_STALL_MS)
+  t.true(held.valid)
+})
+
+test('the event loop reports eight times within the smallest blockedMaxMs', async (t) => {
   await using cluster = await Cluster.start({ locks: { blockedMaxMs: 1_000 } })
-  let blocked = 0
-  let last = performance.now()
-  const timer = setInterval(() => {
-    blocked = Math.max(blocked, performance.now() - last)
-    last = performance.now()
-  }, 20)
-  // Retry, because on a busy machine the event loop can really be blocked long enough to lose the lock.
-  let isKept = false
-  for (let tries = 0; tries < 20 && !isKept; tries++) {
-    blocked = 0
-    await using held = await cluster.lock('key', { timeoutMs: 60_000 })
-    await sleep(3_000)
-    isKept = held.valid
-    if (!isKept && blocked < 900) t.fail(`lost after the loop was blocked for ${blocked} ms at most`)
-  }
-  clearInterval(timer)
-  t.true(isKept)
+  t.is(nativeOf(cluster).attendLocks(), 125)
 })
 
 test('a pending lock() or claim() keeps the process alive after unref()', async (t) => {

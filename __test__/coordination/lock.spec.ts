@@ -69,7 +69,7 @@ test('locks, namespaced locks and leader tasks use separate keys', async (t) => 
 })
 
 test.serial('locking a key that the member already holds times out with an explanation', async (t) => {
-  await using members = await createSteadyCluster(2, LONG_LEASES)
+  await using members = await createSteadyCluster(2)
   const [a, b] = members.clusters as [Cluster, Cluster]
   await settleVoters(members.clusters)
   // The answer to the first request of a member does not name the holder.
@@ -88,7 +88,7 @@ test.serial('locking a key that the member already holds times out with an expla
 test.serial(
   'a held lock times out for others, and passes on when it is released or its holder leaves',
   async (t) => {
-    await using members = await createSteadyCluster(3, LONG_LEASES)
+    await using members = await createSteadyCluster(3)
     const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
     const held = await a.lock('key', { timeoutMs })
     await untilAllVote(members.clusters)
@@ -126,10 +126,10 @@ test.serial(
 
 // Serial, because its state transfers occupy the native thread that all members in this file share.
 test.serial('a new member gets a lock only after it has synced the writes of earlier holders', async (t) => {
-  await using a = await Cluster.start()
+  await using a = await Cluster.start(LONG_LEASES)
   for (let i = 0; i < 10_000; i++) a.state.set(`fill/${i}`, 'x'.repeat(1_000))
   await a.lock('count', () => a.state.set('count', 1))
-  const newcomer = { seeds: [a.self.address], joinTimeoutMs: 10 }
+  const newcomer = { ...LONG_LEASES, seeds: [a.self.address], joinTimeoutMs: 10 }
   await using b = await Cluster.start(newcomer)
   await using c = await Cluster.start(newcomer)
   const seen = [
@@ -265,7 +265,7 @@ test.serial(
 )
 
 test('a task has one leader, and gets a new one when the leader stops or leaves', async (t) => {
-  await using members = await createSteadyCluster(3, DEFAULT_DETECTION)
+  await using members = await createSteadyCluster(3)
   await settleVoters(members.clusters)
   const led: string[] = []
   const candidacies = members.clusters.map((cluster) =>
@@ -305,42 +305,30 @@ test('a leader that releases its lock stops leading', async (t) => {
   t.deepEqual(seen, [true, false])
 })
 
-// Serial, because the members of all tests in this file share one native thread, and a starved one loses its
-// locks.
-test.serial('hearsay locks lists the lock holders and leaders of all members', async (t) => {
-  await using members = await createSteadyCluster(3, LONG_LEASES)
+test('hearsay locks lists the lock holders and leaders of all members', async (t) => {
+  await using members = await createSteadyCluster(3)
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   const { url } = await a.listen({ port: 0 })
-  let held: Held | undefined
   let leading: Held | undefined
   c.namespace('shop').lead('prices', async (lock) => {
     leading = lock
     await new Promise((ended) => lock.signal.addEventListener('abort', ended, { once: true }))
   })
-  /**
-   * Runs the command until both locks were held throughout. Their leases expire if the machine stalls for 3
-   * s.
-   */
-  const listed = async (...args: string[]): Promise<string> => {
-    for (;;) {
-      if (!held?.valid) held = await b.lock('order\u001b[2J', { timeoutMs })
-      await until(() => leading?.valid)
-      const before = [held, leading]
-      const { stdout } = await hearsay(['locks', ...args, '--http', url])
-      if (before.every((lock) => lock?.valid)) return stdout
-    }
-  }
+  const held = await b.lock('order\u001b[2J', { timeoutMs })
+  await until(() => leading?.valid)
+  const listed = async (...args: string[]): Promise<string> =>
+    (await hearsay(['locks', ...args, '--http', url])).stdout
   const { locks, more, silent } = JSON.parse(await listed('--json'))
   t.deepEqual([more, silent], [0, []])
   t.like(locks, [
-    { key: held?.key, leads: false, holder: 'm1', token: held?.token },
+    { key: held.key, leads: false, holder: 'm1', token: held.token },
     { key: 'prices', leads: true, holder: 'm2', namespace: 'shop' },
   ])
   t.regex(await listed(), /^order\\u001b\[2J +lock +m1 .*\nprices +leader +m2 .* shop\n$/m)
 })
 
 test('hearsay lock runs a command while it holds the lock, and passes its exit code on', async (t) => {
-  await using members = await createSteadyCluster(2, LONG_LEASES)
+  await using members = await createSteadyCluster(2)
   const [a, b] = members.clusters as [Cluster, Cluster]
   const before = await b.lock('job', ({ token }) => token, { timeoutMs })
   const join = ['lock', '--join', a.self.address]

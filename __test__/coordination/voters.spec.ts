@@ -1,8 +1,8 @@
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
+import type { Cluster } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, LONG_LEASES } from '../support/steady.js'
+import { createSteadyCluster, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Long enough for a busy machine. Passing tests never wait for it. */
@@ -46,7 +46,7 @@ test('every member, the HTTP API and hearsay locks list the voters with the coor
 })
 
 test('voters are rebalanced until each of three zones has one', async (t) => {
-  await using members = await createSteadyCluster(5, LONG_LEASES)
+  await using members = await createSteadyCluster(5)
   const [a] = members.clusters as [Cluster]
   await a.lock('job', () => {}, { timeoutMs })
   await until(() => a.voters().length === 5)
@@ -57,8 +57,8 @@ test('voters are rebalanced until each of three zones has one', async (t) => {
 })
 
 test('a manual bootstrap on a member that declines to vote makes a peer the voter', async (t) => {
-  await using a = await Cluster.start({ locks: { bootstrap: 'manual' } })
-  await using b = await Cluster.start({
+  await using a = await startSteadyMember({ locks: { bootstrap: 'manual' } })
+  await using b = await startSteadyMember({
     seeds: [a.self.address],
     locks: { bootstrap: 'manual', voter: false },
   })

@@ -10,6 +10,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { seeded } from '../support/seeded.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { DAY } from './model.js'
 
@@ -49,7 +50,7 @@ test('both sides of a partition count, the sums merge, and leave loses nothing',
 })
 
 test('concurrent deletes subtract once and keep later additions', async (t) => {
-  await using members = await createTestCluster(3, defaults)
+  await using members = await createSteadyCluster(3, defaults)
   const sets = members.clusters.map((cluster) => counters(cluster, 'votes'))
   const [a, b, c] = sets as [Counters, Counters, Counters]
   for (const set of sets) set.add('yes', 4)
@@ -227,7 +228,7 @@ test('counters that fill the store before their first fold expire, but not early
 })
 
 test('delete() returns the amount that it subtracts, so concurrent callers lose no addition', async (t) => {
-  await using members = await createTestCluster(3, defaults)
+  await using members = await createSteadyCluster(3, defaults)
   const sets = members.clusters.map((cluster) => counters(cluster, 'usage'))
   let [added, saved] = [0, 0]
   const add = (): void => {

@@ -6,6 +6,7 @@ import type { Cluster } from '../../ts/index.js'
 import { type Sessions, sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { hostOf } from '../../ts/state/state.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { slowClock } from '../support/slow-clock.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -77,9 +78,12 @@ for (const [clock, aheadMs] of [
   }
 }
 
+// Servers keep a replicated write for 5 s, unless they suspect a member. The tests with a slow clock let a renewal
+// arrive within that time, and then skip to the check that repairs it.
 for (const fault of ['the renewer is blocked', 'the renewer crashes', 'both servers crash'] as const) {
-  test(`a renewal undoes no write if ${fault}`, async (t) => {
+  test.serial(`a renewal undoes no write if ${fault}`, async (t) => {
     const { tc, clusters, servers, untilStored } = await start(t)
+    const skipMinute = slowClock(t)
     const [writer, renewer, third] = servers
     dropMessages(clusters[0], 'm1')
     tc.partition([0, 2], [1])
@@ -91,6 +95,7 @@ for (const fault of ['the renewer is blocked', 'the renewer crashes', 'both serv
     for (const sid of IDS) t.deepEqual([cartOn(writer, sid), cartOn(third, sid)], ['book', 'book'])
     if (fault !== 'the renewer is blocked') await tc.kill(1)
     if (fault === 'both servers crash') await tc.kill(0)
+    skipMinute()
     await untilStored('book')
   })
 }
@@ -133,8 +138,9 @@ test('saving unchanged content undoes no concurrent write, although a slow clock
   for (const server of servers) t.is(cartOn(server, 'session 0'), 'book')
 })
 
-test('a changed cookie ranks above a concurrent renewal, and below a concurrent write', async (t) => {
+test.serial('a changed cookie ranks above a concurrent renewal, and below a concurrent write', async (t) => {
   const { tc, clusters, servers } = await start(t)
+  const skipMinute = slowClock(t)
   const [a, b] = servers
   const remembered = { cookie: cookie(24 * HOUR_MS, 24 * HOUR_MS) }
   tc.partition([0, 2], [1])
@@ -147,14 +153,16 @@ test('a changed cookie ranks above a concurrent renewal, and below a concurrent 
   ])
   tc.heal()
   await tc.converged({ timeoutMs: 60_000 })
+  skipMinute()
   const isSettled = (one: Cluster) =>
     JSON.stringify(storedOn(one, 'session 0')?.cookie) === JSON.stringify(remembered.cookie) &&
     storedOn(one, 'session 1')?.cart === 'book'
   await t.notThrowsAsync(until(() => clusters.every(isSettled), { everyMs: 100 }))
 })
 
-test('a write that lost to a renewal is not stored again over a later write or logout', async (t) => {
+test.serial('a write that lost to a renewal is not stored again over a later write or logout', async (t) => {
   const { tc, clusters, servers } = await start(t)
+  const skipMinute = slowClock(t)
   const [writer, renewer] = servers
   dropMessages(clusters[0], 'm1')
   for (const name of ['m0', 'm2']) dropMessages(clusters[1], name)
@@ -166,6 +174,7 @@ test('a write that lost to a renewal is not stored again over a later write or l
   await renewer.destroy('session 1')
   tc.heal()
   await tc.converged({ timeoutMs: 60_000 })
+  skipMinute()
   await until(() => storedOn(clusters[1], 'session 19')?.cart === 'book', { everyMs: 100 })
   await tc.converged({ timeoutMs: 60_000 })
   for (const one of clusters)

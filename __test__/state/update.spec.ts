@@ -44,7 +44,7 @@ test('exactly one of the callers that take a value concurrently gets it', async 
 })
 
 test('a failing update in a batch changes nothing, and the other updates succeed', async (t) => {
-  await using cluster = await Cluster.start()
+  await using cluster = await Cluster.start(LONG_LEASES)
   const { state } = cluster
   const append =
     (item: string) =>
@@ -85,7 +85,7 @@ test('a failing update in a batch changes nothing, and the other updates succeed
 })
 
 test('namespaces have their own keys and codecs, and the function gets a copy of bytes', async (t) => {
-  await using cluster = await Cluster.start()
+  await using cluster = await Cluster.start(LONG_LEASES)
   const { state } = cluster.namespace('raw', { codec: 'bytes' })
   const given = Uint8Array.of(1)
   await Promise.allSettled([
@@ -103,24 +103,19 @@ test('namespaces have their own keys and codecs, and the function gets a copy of
 })
 
 test('each function runs in the async context of its caller', async (t) => {
-  await using cluster = await Cluster.start()
+  await using cluster = await Cluster.start(LONG_LEASES)
   const context = new AsyncLocalStorage<string>()
   const read = () => cluster.state.update('k', () => context.getStore())
   t.deepEqual(await Promise.all([context.run('a', read), context.run('b', read)]), ['a', 'b'])
 })
 
 test.serial('updates of more keys than the concurrency limit all complete', async (t) => {
-  await using cluster = await createSteadyCluster(2, LONG_LEASES)
+  await using cluster = await createSteadyCluster(2)
   // A member updates at most 256 keys concurrently.
   const keys = Array.from({ length: 300 }, (_, i) => `k${i}`)
   // The timeout includes the wait behind all other updates.
   const long = { timeoutMs: 100_000 }
-  // A member that is short of CPU can lose the lock of a key. The caller then repeats the update.
-  const add = (member: Cluster, key: string): Promise<unknown> =>
-    member.state.update(key, increment, long).catch((error: HearsayError) => {
-      if (error.code !== 'ERR_HEARSAY_LOCK_LOST' || error.mayHaveRun) throw error
-      return add(member, key)
-    })
+  const add = (member: Cluster, key: string) => member.state.update(key, increment, long)
   await Promise.all(cluster.clusters.flatMap((member) => keys.map((key) => add(member, key))))
   t.deepEqual(
     keys.map((key) => cluster.clusters[0]?.state.get(key)),
@@ -129,8 +124,8 @@ test.serial('updates of more keys than the concurrency limit all complete', asyn
 })
 
 test('update() rejects invalid arguments with a typed error and changes nothing', async (t) => {
-  await using cluster = await Cluster.start()
-  await using other = await Cluster.start()
+  await using cluster = await Cluster.start(LONG_LEASES)
+  await using other = await Cluster.start(LONG_LEASES)
   await using foreign = await other.lock('job')
   const update = cluster.state.update.bind(cluster.state) as (...given: unknown[]) => Promise<unknown>
   const never = () => t.fail('the function ran')
@@ -181,7 +176,7 @@ test('values too long for a datagram are updated, and one over the limit fails o
 })
 
 test('fenced writes work while their lock is held, and change nothing after its release', async (t) => {
-  await using cluster = await Cluster.start()
+  await using cluster = await Cluster.start(LONG_LEASES)
   const { state } = cluster.namespace('jobs')
   const lock = await cluster.lock('job')
   state.set('a', 1, { lock })
@@ -209,7 +204,7 @@ test('fenced writes work while their lock is held, and change nothing after its 
 })
 
 test('a schema types the function and the result of update', async (t) => {
-  await using cluster = await Cluster.start<{ state: { orders: number } }>()
+  await using cluster = await Cluster.start<{ state: { orders: number } }>(LONG_LEASES)
   const number: number = await cluster.state.update('orders', (n = 0) => n + 1)
   t.is(number, 1)
   // @ts-expect-error the key may have no value

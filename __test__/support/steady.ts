@@ -7,6 +7,7 @@ import type { NoSchema, SchemaShape } from '../../ts/common/schema.js'
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { internalsOf, roundTripsOf } from '../../ts/internals.js'
 import type { BlockedLoops } from '../../ts/native.js'
+import { EXTENDS_LEASES } from '../../ts/options/check.js'
 import { TestCluster, type TestOptions } from '../../ts/testing.js'
 
 /** Options for a call that must not time out. */
@@ -15,13 +16,16 @@ export const PATIENT = { timeoutMs: 60_000 } as const
 /** For a timeout that the test lets expire, but only after something else has happened within it. */
 export const OUTLASTS_STALL_MS = 6_000
 
-/** The profile's failure detector, for a steady cluster in which a member must be declared dead. */
-export const DEFAULT_DETECTION = { failureDetector: {} } as const
+const leases = (areLong: boolean): object => ({ [EXTENDS_LEASES]: areLong })
 
-/** For a lock that is held for seconds. The lock coordinator's own locks otherwise expire after a pause of about 2 s. */
-export const LONG_LEASES = { profile: 'wan' } as const
+/** Locks and atomic updates outlast a stall of about 10 s, and a failover can take 47 s. All voters need it. */
+export const LONG_LEASES: ClusterOptions = leases(true)
+
+/** The profile's failure detector and leases, for a steady cluster in which a member must be declared dead. */
+export const DEFAULT_DETECTION: ClusterOptions = { failureDetector: {}, ...leases(false) }
 
 const STEADY_OPTIONS: ClusterOptions = {
+  ...LONG_LEASES,
   // A silent member is suspected after 30 s, and declared dead 30 s later.
   failureDetector: { minStdDevMs: 5_000, patienceMs: 30_000 },
   joinTimeoutMs: PATIENT.timeoutMs,
@@ -91,7 +95,7 @@ export function restoreTimeouts(member: object): void {
   Reflect.deleteProperty(roundTripsOf(member), 'timeoutMs')
 }
 
-/** Starts a steady member with a patient failure detector. Resolves when it has joined its seeds. */
+/** Starts a steady member with a patient failure detector and long leases. Resolves when it has joined its seeds. */
 export async function startSteadyMember<S extends SchemaShape = NoSchema>(
   options?: ClusterOptions,
 ): Promise<Cluster<S>> {

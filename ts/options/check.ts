@@ -312,7 +312,12 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   lacksKeys: boolean
   /** Whether `storage.path` started with `~` before it was made absolute. */
   hasTildePath: boolean
+  /** See {@link EXTENDS_LEASES}. */
+  extendsLeases: boolean
 }
+
+/** @internal The key of an option for hearsay's own tests. With `true`, locks outlast long stalls of the process. */
+export const EXTENDS_LEASES: unique symbol = Symbol('extends leases')
 
 function defaultName(): string {
   const host = hostname().replace(new RegExp(UNPRINTABLE.source, 'gu'), '').slice(0, 64) || 'member'
@@ -335,6 +340,7 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
     keys: checked.keys ?? [],
     lacksKeys: options !== undefined && 'keys' in options && options.keys === undefined,
     hasTildePath: options?.storage?.path.startsWith('~') === true,
+    extendsLeases: Reflect.get(options ?? {}, EXTENDS_LEASES) === true,
     profile: checked.profile ?? 'lan',
     codec: checked.codec ?? 'json',
     joinTimeoutMs: checked.joinTimeoutMs ?? 1_000,
@@ -386,7 +392,7 @@ const textOf = (value: unknown): string =>
 /** The checked options in the form that the addon takes. */
 export function nativeOptions(options: CheckedOptions): StartOptions {
   const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, ...others } = options
-  const { codec, logger, signal, lacksKeys, hasTildePath, ...settings } = others
+  const { codec, logger, signal, lacksKeys, hasTildePath, extendsLeases, ...settings } = others
   // `bytesPerSecondMax`, if set, is also the default limit for messages.
   const messageBytesPerSecondMax = settings.bandwidth?.bytesPerSecondMax
   if (messageBytesPerSecondMax !== undefined)
@@ -396,6 +402,7 @@ export function nativeOptions(options: CheckedOptions): StartOptions {
     cluster,
     bind,
     profile,
+    ...(extendsLeases ? { extendsLeases } : {}),
     ...(advertise === undefined ? {} : { advertise }),
     ...(storage === undefined ? {} : { storagePath: storage.path }),
     ...(typeof seeds === 'function' ? { seeds: [], seedsFollow: true } : { seeds }),

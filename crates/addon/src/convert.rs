@@ -61,6 +61,8 @@ pub struct StartOptions {
     pub settings: Vec<String>,
     /// Whether JavaScript reads message streams itself and passes the bytes to `received`.
     pub reads_streams: Option<bool>,
+    /// Whether locks outlast long stalls of the process. Only for hearsay's own tests.
+    pub extends_leases: Option<bool>,
     /// `storage.path`: the absolute path of the storage directory.
     pub storage_path: Option<String>,
 }
@@ -134,6 +136,9 @@ impl StartOptions {
         for setting in self.settings.chunks_exact(2) {
             let [name, value] = setting else { continue };
             config.set(name, value).map_err(|error| js_error(CallError::Config(error)))?;
+        }
+        if self.extends_leases.unwrap_or(false) {
+            config.extend_leases();
         }
         let keys = keys(&self.keys)?;
         Ok(Options {

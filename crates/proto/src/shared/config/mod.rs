@@ -399,6 +399,8 @@ options! {
         pub deployment_size: usize = 0 => "deploymentSize" in 0..=65_535,
         /// Timeouts and limits of the locks.
         pub locks: LocksConfig = LockTimes::lan().within(LocksConfig::lan()),
+        /// How long an atomic update may hold the lock of its key without making progress (`U9`).
+        pub update_stall_timeout: Duration = ms(2_000),
         /// Limits on sizes and counts.
         pub limits: Limits = Limits::lan(),
         /// Bytes that the host adds to each datagram: 24 with encryption, otherwise 8 for a checksum.
@@ -436,6 +438,17 @@ impl Config {
         c.gossip.relay_width = 5;
         c.locks = LockTimes::lan().within(LocksConfig::wan());
         c
+    }
+
+    /// Lets locks and atomic updates outlast a stall of the process, for tests on a busy machine. Renewals stay as
+    /// frequent, and failovers take longer. Peers are not told (`L32`), so all members of a cluster must do this.
+    pub fn extend_leases(&mut self) {
+        // A wait for both leases to expire then takes 47 s, which is within the minute that tests allow.
+        const FACTOR: u32 = 6;
+        self.locks.session *= u64::from(FACTOR);
+        self.locks.lease *= u64::from(FACTOR);
+        self.locks.margin *= u64::from(FACTOR);
+        self.update_stall_timeout *= FACTOR;
     }
 
     /// The bandwidth limit for datagrams, in bytes per second.

@@ -130,7 +130,7 @@ impl Updates {
             reservations: Reservations::default(),
             rejected: RejectedVersions::default(),
             missing_values: MissingValues::default(),
-            stalls: StallTracker::default(),
+            stalls: StallTracker::new(config.update_stall_timeout),
             actions: VecDeque::new(),
             due: None,
             disabled_rule: None,

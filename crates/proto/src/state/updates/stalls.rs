@@ -13,9 +13,7 @@ use super::{UpdateAction, UpdateContext, UpdateView, Updates};
 use crate::shared::member::MemberId;
 use crate::time::Mono;
 
-/// How long an update may hold the lock of its key without making progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// On a slow network, [`STALL_TIMEOUT`] is extended to this many round trips.
+/// On a slow network, the stall timeout is extended to this many round trips.
 const STALL_ROUND_TRIPS: u32 = 3;
 /// The transfer rate assumed when the stall timeout is extended for an update that writes a large value.
 const TRANSFER_BYTES_PER_SECOND: u64 = 256 << 10;
@@ -78,6 +76,8 @@ impl Progress {
 /// member has at most `REQUESTS_MAX` open lock requests.
 #[derive(Default)]
 pub(super) struct StallTracker {
+    /// How long an update may hold the lock of its key without making progress, before any extension.
+    timeout: Duration,
     /// The request numbers of update locks that are not granted yet.
     requested: BTreeSet<u64>,
     /// Update locks that are held while no update runs under them, each with the time at which it became
@@ -91,6 +91,10 @@ pub(super) struct StallTracker {
 }
 
 impl StallTracker {
+    pub(super) fn new(timeout: Duration) -> StallTracker {
+        StallTracker { timeout, ..StallTracker::default() }
+    }
+
     pub(super) fn has_idle_locks(&self) -> bool {
         !self.idle.is_empty()
     }
@@ -110,7 +114,7 @@ impl StallTracker {
     /// caller's event loop has blocked recently.
     fn caller_timeout(&self, since: Mono) -> Duration {
         let is_recent = self.blocked_at <= since && since < self.blocked_at + TIMEOUT_RESET_DELAY;
-        Backoff::with_doublings(STALL_TIMEOUT, TIMEOUT_DOUBLINGS_MAX).delay(if is_recent {
+        Backoff::with_doublings(self.timeout, TIMEOUT_DOUBLINGS_MAX).delay(if is_recent {
             self.doublings
         } else {
             0
@@ -202,7 +206,7 @@ impl Updates {
     /// lock.
     pub(super) fn start_idle_lock_timeout(&mut self, now: Mono, request: u64) {
         self.stalls.idle.insert(request, now);
-        self.wake_at(now + STALL_TIMEOUT);
+        self.wake_at(now + self.stalls.timeout);
     }
 
     /// Revokes the update locks that the caller has neither used nor released in time, because its event loop
@@ -254,7 +258,7 @@ impl Updates {
             return true;
         }
         let (now, mut progress) = (cx.now.mono, round.progress);
-        let timeout = stall_timeout(round, cx.peers.response_timeout());
+        let timeout = stall_timeout(round, self.stalls.timeout, cx.peers.response_timeout());
         // Answers to earlier updates count as progress, because under a bandwidth limit this update's
         // requests are queued behind theirs.
         let ahead = self.stalls.last_answered;
@@ -298,13 +302,13 @@ impl Updates {
 }
 
 /// How long an update may wait for other members without progress before it counts as stalled.
-fn stall_timeout(round: &Round, response_timeout: Duration) -> Duration {
+fn stall_timeout(round: &Round, base: Duration, response_timeout: Duration) -> Duration {
     let bytes = match &round.stage {
         Stage::Confirming { entry, .. } => entry.value.len() as u64,
         _ => 0,
     };
     let transfer = Duration::from_millis(bytes * 1_000 / TRANSFER_BYTES_PER_SECOND);
-    let timeout = STALL_TIMEOUT.max(response_timeout * STALL_ROUND_TRIPS);
+    let timeout = base.max(response_timeout * STALL_ROUND_TRIPS);
     Backoff::with_doublings(timeout + transfer, TIMEOUT_DOUBLINGS_MAX).delay(round.resumptions)
 }
 
@@ -318,7 +322,7 @@ mod tests {
 
     #[test]
     fn caller_timeout_doubles_per_event_loop_block_up_to_its_limit_and_then_resets() {
-        let mut stalls = StallTracker::default();
+        let mut stalls = StallTracker::new(Duration::from_secs(2));
         let timeout = |stalls: &StallTracker, since| stalls.caller_timeout(at(since)).as_secs();
         assert_eq!(timeout(&stalls, 0), 2);
         stalls.record_blocked(at(2), at(0));
