@@ -13,7 +13,8 @@ import { createSteadyCluster, LONG_LEASES } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { settleVoters, untilAllVote } from '../support/voters.js'
 
-const wait = { timeoutMs: 60_000 }
+/** Allows for a new coordinator that waits until long leases have expired. */
+const wait = { timeoutMs: 100_000 }
 const problem = (cluster: Cluster, code: string) => cluster.health().problems.find((p) => p.code === code)
 const order = (cluster: Cluster, options = wait) => cluster.state.update('orders', (n = 0) => n + 1, options)
 
