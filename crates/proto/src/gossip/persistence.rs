@@ -47,6 +47,11 @@ impl Gossip {
         self.persistence.machine.get_or_insert(id);
     }
 
+    /// Tells a container from its host, whose ports it does not see. Call it before [`Gossip::restore`].
+    pub fn use_network_namespace(&mut self, id: u64) {
+        self.persistence.machine = self.persistence.machine.map(|machine| machine ^ id);
+    }
+
     /// Announces how many entries [`Gossip::restore`] will load, which makes loading them faster.
     pub fn reserve_entries(&mut self, entries: usize) {
         self.store.reserve(entries);

@@ -205,7 +205,9 @@ impl SocketDiagnostics {
         let mut inner = lock(&self.0);
         let has_lasted = |since| since + STREAM_FAILURE_THRESHOLD <= began;
         let peer = inner.peers.get_mut(&address).filter(|peer| peer.failing_since.is_some_and(has_lasted));
-        peer.map(|peer| peer.confirmed_at = Some(began)).is_some()
+        let Some(peer) = peer else { return false };
+        peer.confirmed_at = Some(began);
+        true
     }
 
     /// Records the result of a diagnostic TCP probe of `address`.

@@ -11,12 +11,14 @@ pub(crate) fn host_hash() -> Option<u64> {
     hash_of(&boot_id?)
 }
 
-fn hash_of(boot_id: &str) -> Option<u64> {
-    let boot_id = Some(boot_id.trim()).filter(|id| !id.is_empty())?;
-    blake3::derive_key("hearsay 2026 host v1", boot_id.as_bytes())
-        .first_chunk()
-        .copied()
-        .map(u64::from_le_bytes)
+/// Identifies this process's network namespace while it exists. `None` if the system has no namespaces.
+pub(crate) fn network_namespace() -> Option<u64> {
+    hash_of(std::fs::read_link("/proc/self/ns/net").ok()?.to_str()?)
+}
+
+fn hash_of(text: &str) -> Option<u64> {
+    let text = Some(text.trim()).filter(|text| !text.is_empty())?;
+    blake3::derive_key("hearsay 2026 host v1", text.as_bytes()).first_chunk().copied().map(u64::from_le_bytes)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use crate::net::interfaces;
 use crate::net::resolve::{HostPort, check_seeds, resolve_seeds};
 use crate::net::socket::{Sockets, Udp};
 use crate::options::Options;
-use crate::os::host::host_hash;
+use crate::os::host::{host_hash, network_namespace};
 use crate::os::process::Process;
 use crate::seal::Sealer;
 use crate::shared::{SeedNames, Shared, SharedParts, now_since};
@@ -230,6 +230,9 @@ fn restore(
     if let Some(id) = directory_id {
         gossip.use_directory(id);
         gossip.use_fallback_machine_id(id);
+    }
+    if let Some(id) = network_namespace() {
+        gossip.use_network_namespace(id);
     }
     restore_rows(&mut gossip, &mut store, origin)?;
     let batch = gossip.persist_own(now_since(origin));

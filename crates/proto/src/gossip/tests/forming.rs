@@ -566,6 +566,16 @@ fn a_moved_directory_does_not_look_for_the_exit_of_its_neighbor_on_the_new_machi
 }
 
 #[test]
+fn a_directory_that_moves_into_a_container_on_its_machine_counts_as_moved() {
+    let mut world = crash_beside_neighbor();
+    world.isolate(1);
+    world.hosts[0].network_namespace = 7;
+    for start in 0..2 {
+        assert!(!locks_at(&mut world, 1, 9, 7946), "start {start}");
+    }
+}
+
+#[test]
 fn a_machine_sees_that_a_neighbor_has_exited_after_a_reboot_or_at_a_new_ip_address() {
     for (machine, ip, has_notes) in [(2, 1, true), (1, 9, true), (1, 9, false)] {
         let mut world = crash_beside_neighbor();

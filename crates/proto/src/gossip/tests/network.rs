@@ -47,6 +47,8 @@ pub struct Host {
     pub longest: usize,
     /// The rows of the storage directory, which outlives the process. `None` without storage.
     pub disk: Option<BTreeMap<RowKey, Write>>,
+    /// Differs between a machine and its containers.
+    pub network_namespace: u64,
     /// The remote host and its stream ID, for each open stream.
     streams: BTreeMap<StreamId, (usize, StreamId)>,
 }
@@ -139,6 +141,7 @@ impl World {
         seed[1] = self.rng.u32() as u8;
         let gossip = Gossip::new(config, identity, seed, now).unwrap();
         self.hosts.push(Host {
+            network_namespace: 0,
             gossip,
             address,
             wait: Mono(0),
@@ -167,6 +170,7 @@ impl World {
         if let Some(disk) = &self.hosts[host].disk {
             gossip.enable_persistence(now);
             gossip.use_directory(host as u64 + 1);
+            gossip.use_network_namespace(self.hosts[host].network_namespace);
             gossip.restore(now, &Vec::from_iter(disk.values().cloned()));
         }
         self.hosts[host].gossip = gossip;

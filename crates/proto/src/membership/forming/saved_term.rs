@@ -75,6 +75,8 @@ impl SavedTermWait {
         }
         for note in &notes.voters {
             if let Some(record) = &note.record {
+                // A note says where the voter ran, so it replaces the address that the saved peer suggests.
+                self.records.remove(&note.id);
                 self.add_record(note.id, record);
             }
             if note.has_exited {
