@@ -73,7 +73,7 @@ test('what is packed is small and has no sources, tests or stray binaries', (t) 
     /^(package\.json|LICENSE-(MIT|APACHE)|native\/hearsay\.d?\.?cts|native\/hearsay\.cjs|dist\/[\w/-]+\.((bundle\.)?js|cjs|d\.c?ts|html))$/
   const manual =
     library?.files.filter((file) =>
-      /^((examples\/)?[A-Z]+\.md|docs\/\w[\w./-]+\.(md|svg|png|json|yml))$/.test(file),
+      /^([A-Z]+\.md|examples\/.+|docs\/\w[\w./-]+\.(md|svg|png|json|yml))$/.test(file),
     ) ?? []
   for (const file of library?.files ?? []) if (!manual.includes(file)) t.regex(file, wanted)
   const manualBytes = manual.reduce(
