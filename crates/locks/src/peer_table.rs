@@ -45,8 +45,12 @@ impl PeerTable {
     pub fn insert(&mut self, id: MemberId, peer: Peer) {
         self.remove(&id);
         self.all.insert(id, peer);
-        self.live.extend((peer.presence == Presence::Alive).then_some((peer.since, id)));
-        self.dead.extend((peer.presence == Presence::Dead).then_some(id));
+        if peer.presence == Presence::Alive {
+            self.live.insert((peer.since, id));
+        }
+        if peer.presence == Presence::Dead {
+            self.dead.insert(id);
+        }
     }
 
     pub fn remove(&mut self, id: &MemberId) {

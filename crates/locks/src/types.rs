@@ -140,7 +140,7 @@ impl LocksConfig {
 
     /// Whether the rule is disabled. Always false without the `experiments` feature, which production builds
     /// omit.
-    pub fn lacks(&self, rule: LockRule) -> bool {
+    pub fn experiment_disables(&self, rule: LockRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
     }
 }

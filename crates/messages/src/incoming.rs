@@ -72,7 +72,9 @@ impl IncomingStream {
             former.unacked_topic.or_else(|| former.unsent_topics.first().map(|topic| (*topic, turn)));
         let outdated = unacked_topic.is_some() || (former.outdated && !former.older.is_empty());
         let mut older = former.older;
-        older.extend((former.stream != 0).then_some(former.stream));
+        if former.stream != 0 {
+            older.push(former.stream);
+        }
         let named = topics.clone().take(TOPICS_PER_FRAME_MAX).collect();
         *self = IncomingStream {
             stream,

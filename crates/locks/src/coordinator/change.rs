@@ -104,7 +104,7 @@ impl Coordinator {
     /// confirmed the change (which `replied` tests), have exited, or have been silent for `config.hold`. An
     /// exit that is only presumed does not count, because that voter may still be running.
     fn all_voters_informed(&self, context: &Context<'_>, replied: impl Fn(&VoterProgress) -> bool) -> bool {
-        if context.config.lacks(LockRule::AgreedChange) {
+        if context.config.experiment_disables(LockRule::AgreedChange) {
             return true;
         }
         self.progress.iter().filter(|(id, _)| context.term.voters.contains(id)).all(|(id, progress)| {
@@ -129,7 +129,7 @@ impl Coordinator {
         // Each term has its own token range, because the next coordinator may not know which of the old
         // tokens were used.
         let base = (term.base + context.config.tokens).max(self.next_token);
-        let base = if context.config.lacks(LockRule::Tokens) { term.base } else { base };
+        let base = if context.config.experiment_disables(LockRule::Tokens) { term.base } else { base };
         let next = Term { number: term.number + 1, base, ..term.clone() };
         if let Some(incoming_merge) = &self.incoming_merge
             && incoming_merge.above >= term.base + context.config.tokens
@@ -201,7 +201,7 @@ impl Coordinator {
                     || context.has_exited(*id)
                     || context.now >= progress.ack_received_at + context.hold_wait(*id)
             });
-        if !reachable && !context.config.lacks(LockRule::AgreedChange) {
+        if !reachable && !context.config.experiment_disables(LockRule::AgreedChange) {
             return None;
         }
         // While a new group still checks that it has a majority (its probation, `L23`), keep the voters. New

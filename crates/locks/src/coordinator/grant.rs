@@ -155,7 +155,7 @@ impl Coordinator {
                     return;
                 }
                 if session.listed_since_version.is_none_or(|list| list > committed)
-                    && !context.config.lacks(LockRule::HolderList)
+                    && !context.config.experiment_disables(LockRule::HolderList)
                 {
                     return self.add_to_holder_list(member);
                 }

@@ -56,7 +56,7 @@ impl Coordinator {
         let mut have = BTreeSet::from([me]);
         for (sent, id) in acks {
             have.insert(id);
-            let half = config.lacks(LockRule::Majority) && have.len() * 2 >= term.voters.len();
+            let half = config.experiment_disables(LockRule::Majority) && have.len() * 2 >= term.voters.len();
             if half || term.is_quorum(&none_gone, |v| have.contains(&v)) {
                 return self.first_lease_until.max(sent + lease);
             }

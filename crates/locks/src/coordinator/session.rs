@@ -311,7 +311,7 @@ impl Coordinator {
 
 /// How long after a holder's last message the coordinator frees its locks.
 pub(super) fn session_ttl(config: &LocksConfig) -> Time {
-    if config.lacks(LockRule::Stretch) {
+    if config.experiment_disables(LockRule::Stretch) {
         config.session - config.margin
     } else {
         with_drift_margin(config.session)

@@ -248,7 +248,8 @@ impl Locks {
         campaign.promises.insert(from, promised);
         let (Some(campaign), Some(term)) = (&self.campaign, &self.term) else { return };
         let has_promised = |v: MemberId| campaign.promises.contains_key(&v);
-        let half = self.config.lacks(LockRule::Majority) && campaign.promises.len() * 2 >= term.voters.len();
+        let half = self.config.experiment_disables(LockRule::Majority)
+            && campaign.promises.len() * 2 >= term.voters.len();
         let heirs_know = campaign
             .heirs
             .iter()
@@ -286,7 +287,7 @@ impl Locks {
         let mut next = match earlier {
             Some((_, next)) => next.clone(),
             None => {
-                let base = if self.config.lacks(LockRule::Tokens) {
+                let base = if self.config.experiment_disables(LockRule::Tokens) {
                     term.base
                 } else {
                     term.base + self.config.tokens
@@ -333,7 +334,8 @@ impl Locks {
         // Only a new proposal gives its coordinator a lease. A repeated proposal may have been decided long
         // ago, and its voters may have elected another coordinator since.
         let is_new = earlier.is_none_or(|(_, accepted)| *accepted != next);
-        let first = if is_new || self.config.lacks(LockRule::FirstLease) { self.now } else { 0 };
+        let first =
+            if is_new || self.config.experiment_disables(LockRule::FirstLease) { self.now } else { 0 };
         let start = TermStart { proposed_at: first, holders, old_locks_until: until, keeps_state: false };
         self.propose(ballot, next, campaign.gone, start);
     }
@@ -386,7 +388,8 @@ impl Locks {
             return;
         }
         proposal.accepted.insert(from);
-        let half = self.config.lacks(LockRule::Majority) && proposal.accepted.len() * 2 >= term.voters.len();
+        let half = self.config.experiment_disables(LockRule::Majority)
+            && proposal.accepted.len() * 2 >= term.voters.len();
         if !term.is_quorum(&proposal.gone, |v| proposal.accepted.contains(&v)) && !half {
             return;
         }

@@ -203,16 +203,17 @@ impl Locks {
     /// Whether the request still holds its lock. Checks the lease against `now`, so the result is correct
     /// even right after a process pause.
     pub fn holds(&self, now: Time, request: u64) -> bool {
-        let in_time = now < self.held_until() || self.config.lacks(LockRule::ExpireFirst);
+        let in_time = now < self.held_until() || self.config.experiment_disables(LockRule::ExpireFirst);
         in_time && self.client.requests.held.contains(&request)
     }
 
     fn held_until(&self) -> Time {
-        if self.coordinator.is_some() && !self.config.lacks(LockRule::OwnLocksExpireFirst) {
+        if self.coordinator.is_some() && !self.config.experiment_disables(LockRule::OwnLocksExpireFirst) {
             // The coordinator's own locks must expire before its lease, because the next coordinator does not
             // ask it for them (`L7`). The exception is while its session with the previous coordinator lasts:
             // it is then still on the list of holders, and will be asked.
-            let by_session = if self.config.lacks(LockRule::KeepOwn) { 0 } else { self.client.held_until };
+            let by_session =
+                if self.config.experiment_disables(LockRule::KeepOwn) { 0 } else { self.client.held_until };
             return self.lease_until().saturating_sub(self.agreed_times().margin / 2).max(by_session);
         }
         self.client.held_until
@@ -454,7 +455,7 @@ impl Locks {
 
     pub(super) fn handle_coordinator_message(&mut self, from: MemberId, body: &Body) {
         let is_coordinator = self.term.as_ref().is_some_and(|t| t.coordinator == from);
-        if !is_coordinator && !self.config.lacks(LockRule::OldMessages) {
+        if !is_coordinator && !self.config.experiment_disables(LockRule::OldMessages) {
             return;
         }
         let is_foreign = match *body {
@@ -530,7 +531,7 @@ impl Locks {
                 self.client.beat_at = self.now;
             }
             // The ack does not cover requests made after the SYNC was sent.
-            let synced_below = if self.config.lacks(LockRule::AckOnlyListed) {
+            let synced_below = if self.config.experiment_disables(LockRule::AckOnlyListed) {
                 u64::MAX
             } else {
                 self.client.first_request_after_sync
@@ -552,7 +553,7 @@ impl Locks {
     }
 
     fn extend_session(&mut self, at: Time) {
-        let from = if self.config.lacks(LockRule::CountFromSend) { self.now } else { at };
+        let from = if self.config.experiment_disables(LockRule::CountFromSend) { self.now } else { at };
         self.client.held_until = self.client.held_until.max(self.session_end(from));
     }
 
@@ -578,13 +579,13 @@ impl Locks {
         };
         // Ignore a grant that predates the last full list of requests (SYNC). It may belong to an expired
         // session, and another member may hold the lock by now (`L10`).
-        let stale = at < self.client.synced_at && !self.config.lacks(LockRule::OldMessages);
+        let stale = at < self.client.synced_at && !self.config.experiment_disables(LockRule::OldMessages);
         match state {
             RequestState::Waiting { .. } if !stale => {
-                if from != self.id || self.config.lacks(LockRule::OwnLocksExpireFirst) {
+                if from != self.id || self.config.experiment_disables(LockRule::OwnLocksExpireFirst) {
                     self.extend_session(at);
                 }
-                let counts = from != self.id && !self.config.lacks(LockRule::CountFromSend);
+                let counts = from != self.id && !self.config.experiment_disables(LockRule::CountFromSend);
                 let late = counts && self.now >= self.session_end(at);
                 if late || self.now >= self.held_until() {
                     // The grant is so old that the lock would expire immediately. Send a heartbeat, so that

@@ -239,7 +239,7 @@ impl Locks {
     /// Every input starts here, so that expired locks are dropped before anything else happens (`L6`).
     fn begin_input(&mut self, now: Time) {
         self.now = self.now.max(now);
-        if !self.config.lacks(LockRule::ExpireFirst) {
+        if !self.config.experiment_disables(LockRule::ExpireFirst) {
             self.expire_own_locks();
         }
     }
@@ -342,7 +342,8 @@ impl Locks {
         let Some(mine) = &self.term else {
             return self.send(from, Body::Ask { urgent: false, bootstrap_at: None });
         };
-        let old_grant = matches!(body, Body::Grant { .. }) && self.config.lacks(LockRule::OldMessages);
+        let old_grant =
+            matches!(body, Body::Grant { .. }) && self.config.experiment_disables(LockRule::OldMessages);
         if group != mine.group || term < mine.number && !old_grant {
             // A sender with a stale term is sent the current one, and then retries its message.
             let counts = self.final_term_of_merged_group(group).unwrap_or_else(|| mine.clone());

@@ -61,7 +61,7 @@ impl Locks {
     /// Reports whether a peer has the full cluster state. Call it before passing each of that peer's messages
     /// to [`Locks::handle`].
     pub fn set_peer_synced(&mut self, now: Time, id: MemberId, is_synced: bool) {
-        let is_synced = is_synced || self.config.lacks(LockRule::SyncedVoters);
+        let is_synced = is_synced || self.config.experiment_disables(LockRule::SyncedVoters);
         if self.eligibility.record_synced(now, id, is_synced) && is_synced && self.coordinator.is_some() {
             self.ticked_at = 0;
         }

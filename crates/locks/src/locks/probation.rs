@@ -66,7 +66,7 @@ impl Locks {
     pub(super) fn update_probation(&mut self, is_other_group: bool, knows_holders: bool) {
         let peers_without_group = std::mem::take(&mut self.bootstrap.peers_without_group);
         let is_first = self.term.as_ref().is_some_and(|term| term.number == 1);
-        if is_first && self.is_voter() && !self.config.lacks(LockRule::Probation) {
+        if is_first && self.is_voter() && !self.config.experiment_disables(LockRule::Probation) {
             self.bootstrap.probation = Some(Probation { peers_without_group, ..Probation::default() });
             self.recount_probation();
         } else if is_other_group || knows_holders || !self.is_voter() {
@@ -125,7 +125,7 @@ impl Locks {
         let (rival, seen_at) = probation.rival.as_ref()?;
         let is_overdue =
             self.config.presume_dead_after.is_some_and(|after| self.now >= seen_at.saturating_add(after))
-                || self.config.lacks(LockRule::UnknownVoters);
+                || self.config.experiment_disables(LockRule::UnknownVoters);
         let is_presumed_exited = |id: &MemberId| is_overdue && !self.peers.contains_key(id);
         let is_gone =
             |id: &MemberId| *id != self.id && (self.counts_as_exited(*id) || is_presumed_exited(id));
@@ -174,7 +174,7 @@ impl Locks {
         // A seed whose name does not resolve cannot be contacted, so waiting would not reveal a group there.
         let sees_all = self.bootstrap.unknown_seeds == 0 || self.bootstrap.joined.sees_all;
         let is_sure = sees_all && probation.tally.unknown == 0;
-        if is_sure || self.config.lacks(LockRule::Newcomers) { 1 } else { RESPONSES_NEEDED }
+        if is_sure || self.config.experiment_disables(LockRule::Newcomers) { 1 } else { RESPONSES_NEEDED }
     }
 
     /// Whether this member's group is new, and cannot start granting locks because the live members are not a

@@ -59,7 +59,7 @@ impl Locks {
     /// Sends nothing until the new term is on disk. Otherwise the directories could all return without it, and start
     /// another group beside the members that have adopted it.
     pub(super) fn withhold_term_until_saved(&mut self) {
-        if self.saved_votes.has_storage && !self.config.lacks(LockRule::SaveFirst) {
+        if self.saved_votes.has_storage && !self.config.experiment_disables(LockRule::SaveFirst) {
             self.saved_votes.withheld_until = Some(self.saved_votes.changes_made);
         }
     }

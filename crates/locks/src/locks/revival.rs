@@ -138,7 +138,7 @@ impl Locks {
 
     /// The live members that have not yet confirmed that they know no later term.
     fn peers_awaited_by_poll<'a>(&'a self, poll: &'a TermPoll) -> impl Iterator<Item = MemberId> {
-        let waits = poll.rounds < TERM_POLL_ROUNDS_MAX && !self.config.lacks(LockRule::Poll);
+        let waits = poll.rounds < TERM_POLL_ROUNDS_MAX && !self.config.experiment_disables(LockRule::Poll);
         let live = self.peers.iter().filter(move |(_, peer)| waits && peer.presence == Presence::Alive);
         live.map(|(id, _)| *id).filter(|id| !poll.answered.contains(id))
     }
@@ -179,7 +179,7 @@ impl Locks {
         };
         peer.is_excludable
             || peer.last_vote.is_some_and(|vote| vote.accepted_nothing_after(term))
-            || self.config.lacks(LockRule::FreshHeirs)
+            || self.config.experiment_disables(LockRule::FreshHeirs)
     }
 
     /// Promises `candidate`, which wants to continue the group without its exited voters, that this member
@@ -217,6 +217,6 @@ impl Locks {
         let is_orphaned =
             promise.candidates.iter().all(|id| self.counts_as_exited(*id)) && !self.has_dead_peer();
         self.now < promise.binding_until
-            || !(has_failed || is_orphaned || self.config.lacks(LockRule::LastingPromise))
+            || !(has_failed || is_orphaned || self.config.experiment_disables(LockRule::LastingPromise))
     }
 }

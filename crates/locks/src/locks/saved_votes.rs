@@ -111,7 +111,7 @@ impl Locks {
     /// Restores a vote from the storage directory. The process that cast the vote must have exited, because
     /// this process now has its directory. Votes may be restored in any order.
     pub fn restore_vote(&mut self, mut saved: SavedVote) {
-        saved.terms.take_if(|_| self.config.lacks(LockRule::SavedTerms));
+        saved.terms.take_if(|_| self.config.experiment_disables(LockRule::SavedTerms));
         if saved.vote.id != self.id {
             self.saved_votes.add(saved);
         }
@@ -199,7 +199,7 @@ impl Locks {
         let body = Body::Accepted { ballot };
         if !self.saved_votes.has_storage
             || self.saved_votes.changes_saved >= self.saved_votes.changes_required
-            || self.config.lacks(LockRule::SaveFirst)
+            || self.config.experiment_disables(LockRule::SaveFirst)
         {
             return self.send(to, body);
         }

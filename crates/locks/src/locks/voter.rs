@@ -142,7 +142,7 @@ impl Locks {
 
     /// Whether this member is certain that the voters of its term have not been replaced (`L13`).
     pub(super) fn is_certain_of_voters(&self) -> bool {
-        self.config.lacks(LockRule::FreshRevival) || self.now < self.certain_until()
+        self.config.experiment_disables(LockRule::FreshRevival) || self.now < self.certain_until()
     }
 
     /// Until when this member is certain that it has not been replaced as a voter.
@@ -193,7 +193,7 @@ impl Locks {
         let steady = next.is_empty();
         self.handover = None;
         if !self.is_voter() {
-            if self.eligibility.lacks_state && !self.config.lacks(LockRule::SyncedVoters) {
+            if self.eligibility.lacks_state && !self.config.experiment_disables(LockRule::SyncedVoters) {
                 // This member lacks the full cluster state, so it declines to become a voter. Any message
                 // shows that to the coordinator, which can then choose another member immediately (`L12`).
                 return self.send(from, Body::Known);
@@ -296,7 +296,11 @@ impl Locks {
         // therefore does not delay the election.
         let is_bound = self.coordinator.is_some() || self.vote.is_bound || from == self.id;
         let lead = if is_pre_vote && gone.is_empty() { self.pre_vote_lead() } else { 0 };
-        if self.now + lead < lease_until && is_bound && !free && !self.config.lacks(LockRule::Lease) {
+        if self.now + lead < lease_until
+            && is_bound
+            && !free
+            && !self.config.experiment_disables(LockRule::Lease)
+        {
             let wait = (lease_until - self.now).min(SECOND);
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait });
         }

@@ -59,7 +59,9 @@ impl Messenger {
         for id in step.targets {
             self.send_datagram(id, &DatagramMessage::Held(vec![(self.me, end)]));
         }
-        self.for_engine.extend(step.is_over.then_some(ToEngine::Draining(false)));
+        if step.is_over {
+            self.for_engine.push(ToEngine::Draining(false));
+        }
         let waits = |(id, link): (&MemberId, &Link)| self.ring.is_awaited(*id) && link.has_unwritten_frames();
         // A peer may keep sending requests until it learns of the leave and closes its stream. Stay to reject
         // them explicitly, because the peer must otherwise assume that they may have run.

@@ -47,7 +47,7 @@ impl HandoverEntries for Entries<'_> {
 impl Gossip {
     /// Starts handing this member's writes over to a peer. `timeout` is the time limit of the whole leave.
     pub(super) fn begin_handover(&mut self, now: Now, timeout: Duration) {
-        if !self.config.anti_entropy.lacks(RepairRule::Handover) {
+        if !self.config.anti_entropy.experiment_disables(RepairRule::Handover) {
             self.handover.begin(now.mono, timeout, &self.roster);
             self.drive_handover(now);
         }

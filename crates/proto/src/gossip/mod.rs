@@ -66,7 +66,7 @@ use crate::replication::handover::Handover;
 use crate::replication::relay::Relay;
 use crate::replication::rumors::Rumors;
 use crate::replication::staleness::Staleness;
-use crate::replication::sync::Sync;
+use crate::replication::sync::Reconciler;
 use crate::replication::sync::members::MemberIndex;
 use crate::replication::transfer::Transfer;
 use crate::rng::Rng;
@@ -156,7 +156,7 @@ pub struct Gossip {
     rumors: Rumors,
     relay: Relay,
     store: Store,
-    sync: Sync,
+    sync: Reconciler,
     index: MemberIndex,
     staleness: Staleness,
     discards: Discards,
@@ -245,7 +245,7 @@ impl Gossip {
             rumors: Rumors::new(&config),
             relay: Relay::new(&config),
             store,
-            sync: Sync::new(&config, &mut rng),
+            sync: Reconciler::new(&config, &mut rng),
             index: MemberIndex::default(),
             staleness: Staleness::new(&config, now),
             discards: Discards::default(),

@@ -76,7 +76,7 @@ impl Gossip {
             rows.iter().for_each(|(row, hash)| self.restore_row(now, row, hash.as_ref()));
         }
         if self.health.capacity.lacks_entries()
-            && !self.config.anti_entropy.lacks(RepairRule::CompleteRestore)
+            && !self.config.anti_entropy.experiment_disables(RepairRule::CompleteRestore)
         {
             self.store.coverage.clear(now.wall.second());
         }

@@ -38,7 +38,7 @@ impl Gossip {
     /// Up to [`AWAITS_MAX`] dead members that may still be running and may have state that this member lacks.
     /// Empty once this member is ready.
     pub(super) fn awaited_members(&self, now: Now) -> Vec<MemberId> {
-        if self.config.anti_entropy.lacks(RepairRule::Interrupted) {
+        if self.config.anti_entropy.experiment_disables(RepairRule::Interrupted) {
             return Vec::new();
         }
         let is_presumed = |id| {
@@ -68,7 +68,8 @@ impl Gossip {
     /// Whether this member became ready so recently that its state snapshot for the second `settled` may be
     /// incomplete. A peer whose entries match that snapshot must not conclude that it has the complete state.
     pub(super) fn is_snapshot_unreliable(&self, now: Now, settled: Second) -> bool {
-        self.join.is_snapshot_unreliable(now, settled) && !self.config.anti_entropy.lacks(RepairRule::Skipped)
+        self.join.is_snapshot_unreliable(now, settled)
+            && !self.config.anti_entropy.experiment_disables(RepairRule::Skipped)
     }
 
     /// Records that this member may become synced from the state of `sender`, and would then lack the same updates.
@@ -80,7 +81,7 @@ impl Gossip {
 
     /// Records whether a peer had the complete state when it compared or sent its entries.
     pub(super) fn record_peer_readiness(&mut self, id: MemberId, is_ready: bool) {
-        let counts_as_ready = is_ready || self.config.anti_entropy.lacks(RepairRule::Vouched);
+        let counts_as_ready = is_ready || self.config.anti_entropy.experiment_disables(RepairRule::Vouched);
         self.join.record_peer_synced(id, counts_as_ready);
     }
 }

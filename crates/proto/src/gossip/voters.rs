@@ -174,7 +174,7 @@ impl Gossip {
         matches!(message.body, Body::Renew { .. })
             && !self.forming.missed_updates().may_vote()
             && self.own_voter_group().is_none()
-            && !self.updates.lacks(UpdateRule::CaughtUp)
+            && !self.updates.experiment_disables(UpdateRule::CaughtUp)
     }
 
     /// The ID of the voter group that this member belongs to, if it is a voter.

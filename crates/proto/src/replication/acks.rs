@@ -419,7 +419,9 @@ impl ReplicationAcks {
             let is_first = ids.insert(waiter.target.asked.id());
             if let Some(newer) = newer(&waiter.target) {
                 ids.insert(newer);
-                keys.extend(is_first.then_some(waiter.target.asked));
+                if is_first {
+                    keys.push(waiter.target.asked);
+                }
                 if self.by_version.insert((newer, number)) {
                     waiter.polled_newer.push_back(newer);
                 }

@@ -41,10 +41,14 @@ pub(super) fn import(rows: Vec<Write>) -> Vec<Write> {
         }
     }
     clusters.sort_unstable();
-    typed.extend((!clusters.is_empty()).then_some(Write::Clusters(clusters)));
+    if !clusters.is_empty() {
+        typed.push(Write::Clusters(clusters));
+    }
     typed.extend(votes.values().filter_map(|row| import_vote(row, &votes)));
     typed.extend(import_voters(&voters).map(Write::Voters));
-    typed.extend((!former_ids.is_empty()).then_some(Write::FormerIds(former_ids)));
+    if !former_ids.is_empty() {
+        typed.push(Write::FormerIds(former_ids));
+    }
     typed
 }
 

@@ -230,7 +230,9 @@ impl DiskStore {
         let (mut discarded, mut replaced) = (Vec::new(), BTreeSet::new());
         for Rival { key_hash, mine, theirs } in rivals {
             if ranking.compare(wall, theirs.version, mine).is_gt() {
-                replaced.extend((mine > theirs.version && !mine.is_repeated()).then_some(key_hash));
+                if mine > theirs.version && !mine.is_repeated() {
+                    replaced.push(key_hash);
+                }
                 rows::put(&Write::Entry { key_hash, entry: theirs }, body);
             } else if theirs.version > mine && !theirs.version.is_repeated() {
                 discarded.push(theirs);

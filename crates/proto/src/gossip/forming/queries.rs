@@ -100,7 +100,8 @@ impl Gossip {
 
     /// Whether this member may have missed updates (`U13`).
     pub(in crate::gossip) fn is_stale(&self) -> bool {
-        self.forming.missed_updates().is_stale() && !self.config.locks.lacks(LockRule::SavedVoters)
+        self.forming.missed_updates().is_stale()
+            && !self.config.locks.experiment_disables(LockRule::SavedVoters)
     }
 
     /// Whether this member's own updates wait for a peer that can vouch for the missed ones.

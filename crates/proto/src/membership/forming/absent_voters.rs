@@ -61,7 +61,7 @@ fn is_voter(locks: &Locks, id: MemberId) -> bool {
 
 /// The voters of which only a peer may be able to tell whether they still run.
 fn absent_voters<'a>(view: &'a View<'_>, locks: &'a Locks) -> impl Iterator<Item = MemberId> + 'a {
-    let is_enabled = !view.config.locks.lacks(LockRule::UnknownVoters);
+    let is_enabled = !view.config.locks.experiment_disables(LockRule::UnknownVoters);
     // The member table can list the voters of the previous group as dead, although their directories are back.
     let is_dead_rival = |id: MemberId| {
         view.config.locks.is_bootstrap_manual

@@ -24,7 +24,7 @@ fn is_remote(view: &View<'_>, at: SocketAddr) -> bool {
 }
 
 pub(super) fn shared_seeds(view: &View<'_>) -> BTreeSet<SocketAddr> {
-    if view.config.locks.lacks(LockRule::NewFlows) {
+    if view.config.locks.experiment_disables(LockRule::NewFlows) {
         return BTreeSet::new();
     }
     view.seeds.looped().chain(view.seeds.forwarded(view.roster)).filter(|at| is_remote(view, *at)).collect()

@@ -37,7 +37,9 @@ fn knows_cluster(view: &View<'_>, locks: &Locks) -> bool {
 }
 
 pub(super) fn may_call(view: &View<'_>, locks: &Locks) -> bool {
-    knows_cluster(view, locks) && !view.is_leaving && !view.config.locks.lacks(LockRule::CallSeeds)
+    knows_cluster(view, locks)
+        && !view.is_leaving
+        && !view.config.locks.experiment_disables(LockRule::CallSeeds)
 }
 
 /// How long running members need to contact a process that has restarted.
@@ -116,7 +118,8 @@ impl Forming {
         let (at, view) = (cx.at(), &cx.view);
         let wait = wait_for_calls(view) + self.bootstrap.handshake_wait(at, |id| view.is_known(id));
         let resumed_at = view.resumed_at.map_or(0, |resumed| view.clock.at(resumed));
-        self.bootstrap.awaits_calls(at, resumed_at, wait) && !view.config.locks.lacks(LockRule::AwaitCalls)
+        self.bootstrap.awaits_calls(at, resumed_at, wait)
+            && !view.config.locks.experiment_disables(LockRule::AwaitCalls)
     }
 
     /// Whether this member has just started and knows no group, so that its peers may be about to bootstrap.

@@ -18,7 +18,7 @@ const NEGATIVE_CACHE_WAIT: Duration = Duration::from_secs(45);
 
 pub(super) fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
     is_port_refusal_trusted(seed, &view.roster.me().profile, view.observed.has_interface(seed.ip()))
-        || view.config.locks.lacks(LockRule::LocalRefusal)
+        || view.config.locks.experiment_disables(LockRule::LocalRefusal)
 }
 
 fn has_established_seed(View { roster, seeds, .. }: &View<'_>) -> bool {
@@ -160,7 +160,7 @@ impl Forming {
 
     /// Whether missing seeds do not count, because `locks.presumeDeadAfterMs` has passed since the join (`L14`).
     pub(super) fn presumes_seeds_dead(&self, cx: &Context<'_>) -> bool {
-        self.memory.was_last_voter && cx.view.config.locks.lacks(LockRule::NoRoom)
+        self.memory.was_last_voter && cx.view.config.locks.experiment_disables(LockRule::NoRoom)
             || self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
     }
 
@@ -219,7 +219,7 @@ impl Forming {
         let has_state = view.join.is_synced_or_matched && !view.join.is_held;
         Joined {
             ready: may_bootstrap && (has_state || is_alone),
-            objects: !may_bootstrap && !view.config.locks.lacks(LockRule::OwnCensus),
+            objects: !may_bootstrap && !view.config.locks.experiment_disables(LockRule::OwnCensus),
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
             awaits_saved_voters: self.check_saved_voters(cx),
@@ -270,7 +270,7 @@ impl Forming {
         if !check.is_tcp_enough && trusts_refusal(&cx.view, check.at) {
             self.saved_term.handle_ports_closed(check.at);
         }
-        if cx.view.config.locks.lacks(LockRule::PortsProveNothing) {
+        if cx.view.config.locks.experiment_disables(LockRule::PortsProveNothing) {
             self.trust_closed_ports(cx, check.at);
         }
         if !check.is_tcp_enough && self.ports.handle_refused(check) {

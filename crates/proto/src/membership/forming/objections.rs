@@ -176,7 +176,7 @@ impl Forming {
     pub fn unjoinable_seeds(&self, view: &View<'_>) -> Vec<SocketAddr> {
         if self.objections.signs.is_empty()
             || has_found_cluster(view)
-            || view.config.locks.lacks(LockRule::Signs)
+            || view.config.locks.experiment_disables(LockRule::Signs)
         {
             return Vec::new();
         }

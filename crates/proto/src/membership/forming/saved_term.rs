@@ -210,8 +210,8 @@ impl Forming {
         };
         let missing = Vec::from_iter(saved.voters().into_iter().filter(may_run));
         let waits = terms.may_continue(|id| missing.contains(&id), |id| saved.left.contains(&id))
-            && !view.config.locks.lacks(LockRule::UnknownVoters)
-            && !view.config.locks.lacks(LockRule::SavedVoters);
+            && !view.config.locks.experiment_disables(LockRule::UnknownVoters)
+            && !view.config.locks.experiment_disables(LockRule::SavedVoters);
         if waits { missing } else { Vec::new() }
     }
 

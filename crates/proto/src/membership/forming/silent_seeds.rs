@@ -30,7 +30,8 @@ impl SilentSeeds {
     /// Pings the seeds that are due, and drops those that are no longer silent.
     pub fn ping(&mut self, cx: &mut Context<'_>) {
         let (now, view) = (cx.now, cx.view);
-        let may_call = may_call(&view, cx.locks) && !view.config.locks.lacks(LockRule::SilentSeeds);
+        let may_call =
+            may_call(&view, cx.locks) && !view.config.locks.experiment_disables(LockRule::SilentSeeds);
         self.due.retain(|id, due| {
             if now.mono < *due {
                 return true;

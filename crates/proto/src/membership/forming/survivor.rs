@@ -50,6 +50,6 @@ impl Forming {
             && !view.config.locks.is_bootstrap_manual
             && view.join.has_all_it_can_store
             && (count_deployed(view) == Some(view.config.deployment_size)
-                || view.config.locks.lacks(LockRule::NoRoom) && self.census(view).is_complete())
+                || view.config.locks.experiment_disables(LockRule::NoRoom) && self.census(view).is_complete())
     }
 }

@@ -338,7 +338,7 @@ impl Join {
             partner_contacts: [Mono::FAR; PARTNER_CONTACT_COUNT],
             has_restored_entries: false,
             readiness: Readiness::new(now, config.datagram_rate()),
-            needs_fresh_match: !config.anti_entropy.lacks(RepairRule::Present),
+            needs_fresh_match: !config.anti_entropy.experiment_disables(RepairRule::Present),
             identity: ClusterIdentity::new(),
         }
     }

@@ -11,7 +11,7 @@ use super::content::{PayloadBuilder, PendingPayload};
 use super::hot::{CLAIMS, Item, Rumor, UNSENT_QUEUES};
 use crate::rng::Rng;
 use crate::shared::budget::{Budget, Class};
-use crate::shared::config::{Gossip, Mode};
+use crate::shared::config::{GossipOptions, Mode};
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::time::Mono;
@@ -229,7 +229,7 @@ impl Rumors {
 ///
 /// If the relay tree is enabled, one of the peers is the next member on the ring of member IDs. Every member
 /// follows some other member, so none depends on a random pick or has to wait for the next gossip round.
-fn flush_peers(gossip: &Gossip, roster: &Roster, rng: &mut Rng) -> Vec<MemberId> {
+fn flush_peers(gossip: &GossipOptions, roster: &Roster, rng: &mut Rng) -> Vec<MemberId> {
     let mut peers = roster.pick_gossip_targets(rng, gossip.flush_peers);
     let next = roster.next_on_ring().filter(|next| gossip.has_tree() && !peers.contains(next));
     if let (Some(next), [_, .., last]) = (next, peers.as_mut_slice()) {

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use crate::rng::Rng;
 use crate::shared::budget::{BACKLOG_DELAY_MAX, Budget, Class, DATAGRAM_OVERHEAD};
-use crate::shared::config::{Config, Gossip, Interest, Mode};
+use crate::shared::config::{Config, GossipOptions, Interest, Mode};
 use crate::shared::entry::{Entry, Key};
 use crate::shared::member::{Claim, Member, MemberId};
 use crate::shared::metrics::RumorMetrics;
@@ -66,7 +66,7 @@ pub struct DatagramPayload {
 
 /// The rumor state machine.
 pub struct Rumors {
-    gossip: Gossip,
+    gossip: GossipOptions,
     /// Maximum payload of a datagram.
     max_payload: usize,
     /// Bytes charged for each datagram in addition to its payload.

@@ -148,7 +148,7 @@ impl MergeOutcome {
     }
 }
 
-/// Tells the engine how a received record relates to anti-entropy. Returned by [`Sync::handle_arrived`].
+/// Tells the engine how a received record relates to anti-entropy. Returned by [`Reconciler::handle_arrived`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Arrived {
     /// Whether anti-entropy had requested the record.
@@ -169,7 +169,7 @@ const GOSSIPED_ENTRIES_MAX: usize = 4_096;
 /// The anti-entropy state machine. It confirms that a peer's replica differs, runs a session to find the
 /// differences, and fetches the missing records. It runs at most one session of its own at a time, and
 /// answers peers' sessions without keeping state for them.
-pub struct Sync {
+pub struct Reconciler {
     max_payload: usize,
     /// The response timeout for requests sent by datagram.
     datagram_timeout: Duration,
@@ -204,10 +204,10 @@ pub struct Sync {
     metrics: SyncMetrics,
 }
 
-impl Sync {
+impl Reconciler {
     /// Creates an idle state machine. `rng` picks the first sequence number.
-    pub fn new(config: &Config, rng: &mut Rng) -> Sync {
-        Sync {
+    pub fn new(config: &Config, rng: &mut Rng) -> Reconciler {
+        Reconciler {
             max_payload: config.base_max_payload(),
             datagram_timeout: answer_wait(config.rtt_initial),
             round_trip: RoundTrip::NEAR,
@@ -594,7 +594,7 @@ impl Sync {
         self.metrics.bytes_received += bytes as u64;
     }
 
-    /// When [`Sync::handle_timeout`] is due.
+    /// When [`Reconciler::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
         let backlogged = self.is_backlogged();
         let session =

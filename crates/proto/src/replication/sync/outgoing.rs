@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::streams::FRAME_PAYLOAD_MAX;
-use super::{Found, RepairSource, Sync, SyncAction};
+use super::{Found, Reconciler, RepairSource, SyncAction};
 use crate::shared::budget::{Budget, Class, DATAGRAM_OVERHEAD};
 use crate::shared::config::Config;
 use crate::shared::member::MemberId;
@@ -144,7 +144,7 @@ impl SendQueue {
     }
 }
 
-impl Sync {
+impl Reconciler {
     /// Queues the records that a peer has requested during anti-entropy.
     pub fn handle_want(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         self.record_peer_activity(now, from);

@@ -194,7 +194,7 @@ fn compare_bucket(
     local.retain(|tag| !context.scope.skips_offers || holds(all_remote, tag));
     remote.retain(|tag| !context.scope.skips_wants || holds(all, tag));
     let has = |these: &[ListTag], all: &[ListTag], tag: u16| {
-        let these = if context.options.lacks(RepairRule::Lists) { all } else { these };
+        let these = if context.options.experiment_disables(RepairRule::Lists) { all } else { these };
         these.iter().any(|t| t.tag == tag)
     };
     // If both sides have different versions of an entry, the hashes do not show which is newer. Guess, and

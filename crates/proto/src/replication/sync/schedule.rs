@@ -176,8 +176,8 @@ impl Schedule {
             if plan.at.max(self.earliest_start(plan.quick)) <= now {
                 self.plans[tree as usize] = None;
                 if plan.quick || !self.differences.is_held_off(now, plan.peer, tree) {
-                    let lacks = |rule| self.options.lacks(rule);
-                    let full = !lacks(RepairRule::Whole) && !lacks(RepairRule::Lists);
+                    let is_disabled = |rule| self.options.experiment_disables(rule);
+                    let full = !is_disabled(RepairRule::Whole) && !is_disabled(RepairRule::Lists);
                     let full = full && self.differences.needs_full_exchange(now, plan.peer, tree);
                     return Some(SessionPlan { full, ..plan });
                 }

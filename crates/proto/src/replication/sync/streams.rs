@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::outgoing::SendQueue;
-use super::{RepairSource, Sync};
+use super::{Reconciler, RepairSource};
 use crate::shared::bulk::{BulkStreams, StreamState};
 use crate::shared::member::{MemberId, REPAIRS_BY_STREAM};
 use crate::shared::output::StreamId;
@@ -70,11 +70,13 @@ pub(super) fn record_timeout(
     }
 }
 
-impl Sync {
+impl Reconciler {
     /// Registers a received frame, so that responses use the same stream. Returns `false` if too many streams
     /// are open.
     pub fn handle_frame(&mut self, now: Now, from: MemberId, stream: StreamId) -> bool {
-        self.stream_to(now.mono, from, stream).map(|sync_stream| sync_stream.has_received = true).is_some()
+        let Some(sync_stream) = self.stream_to(now.mono, from, stream) else { return false };
+        sync_stream.has_received = true;
+        true
     }
 
     fn stream_to(&mut self, now: Mono, peer: MemberId, stream: StreamId) -> Option<&mut SyncStream> {

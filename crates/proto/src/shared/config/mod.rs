@@ -96,7 +96,7 @@ impl Setting for Interest {
 options! {
     /// Settings for the replication of records.
     #[derive(Clone, Copy, PartialEq, Debug)]
-    pub struct Gossip {
+    pub struct GossipOptions {
         /// How updates are gossiped (docs/concepts/how-it-works.md#push-and-pull). `'push-pull'` sends an update in full
         /// and later its ID, `'push'` (or `'push-only'`) always in full, and `'pull'` only its ID. With
         /// `'pull-only'`, members poll random peers in every round.
@@ -124,7 +124,7 @@ options! {
     }
 }
 
-impl Gossip {
+impl GossipOptions {
     /// The capability bits that follow from these settings.
     pub(crate) fn capabilities(&self) -> u64 {
         if self.polls() { POLLS_RUMORS } else { 0 }
@@ -272,7 +272,7 @@ pub enum RepairRule {
 
 impl AntiEntropy {
     /// Whether an experiment has disabled this rule. Only the simulator enables the `experiments` feature.
-    pub(crate) fn lacks(&self, rule: RepairRule) -> bool {
+    pub(crate) fn experiment_disables(&self, rule: RepairRule) -> bool {
         cfg!(feature = "experiments") && self.without == Some(rule)
     }
 }
@@ -360,7 +360,7 @@ options! {
         /// The cluster's label. Datagrams and streams with a different label are dropped.
         pub label: String = String::new(),
         /// Replication of records and claims.
-        pub gossip: Gossip = Gossip::lan(),
+        pub gossip: GossipOptions = GossipOptions::lan(),
         /// Failure detection.
         pub detector: Detector = Detector::lan(),
         /// Detection and repair of differences between replicas.

@@ -309,7 +309,9 @@ impl Seeds {
     pub fn record_loop(&mut self, address: SocketAddr) -> bool {
         let mut targets = self.hosts.iter_mut().flat_map(|h| &mut h.targets);
         let target = targets.find(|t| t.address == address);
-        target.map(|t| t.loops = true).is_some()
+        let Some(target) = target else { return false };
+        target.loops = true;
+        true
     }
 
     /// Whether the user configured `address`, as a seed or as the port that this member shares.

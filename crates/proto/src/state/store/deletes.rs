@@ -14,7 +14,8 @@ const RECENT_WRITE_MS: u64 = 60_000;
 impl Store {
     /// If this store has had a peer's value and its key was deleted since, returns the entry that deletes it again.
     pub fn repeated_delete(&self, now: Now, key_hash: u64, entry: &Entry) -> Option<Arc<Entry>> {
-        if !self.coverage.proves_delete(now.wall, key_hash, entry) || self.lacks(RepairRule::RepeatedDeletes)
+        if !self.coverage.proves_delete(now.wall, key_hash, entry)
+            || self.experiment_disables(RepairRule::RepeatedDeletes)
         {
             return None;
         }
@@ -56,7 +57,7 @@ impl Store {
     }
 
     pub(super) fn record_expiry(&mut self, meta: EntryMeta) {
-        if let Some(ttl_ms) = meta.ttl_ms.filter(|_| !self.lacks(RepairRule::EarlyExpiry)) {
+        if let Some(ttl_ms) = meta.ttl_ms.filter(|_| !self.experiment_disables(RepairRule::EarlyExpiry)) {
             self.coverage.record_expiry(meta.version, ttl_ms);
         }
     }
@@ -67,7 +68,7 @@ impl Store {
         let is_backdated = !version.stamp.is_default()
             && version.stamp.second() < self.clock.read(now.wall).second()
             && self.coverage.has_reached(version)
-            && !self.lacks(RepairRule::Backdating);
+            && !self.experiment_disables(RepairRule::Backdating);
         let is_vacant = || {
             self.row_of(key).is_none_or(|row| {
                 let is_default = row.version.stamp.is_default() || row.version.is_repeated();

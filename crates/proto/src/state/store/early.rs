@@ -190,7 +190,7 @@ impl Store {
         };
         let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.phase_start_ms(meta) > now.wall.0;
-        if !is_early || meta.version != version || self.lacks(RepairRule::Lifetimes) {
+        if !is_early || meta.version != version || self.experiment_disables(RepairRule::Lifetimes) {
             return false;
         }
         let state = self.key_state_of(&self.hasher.version(key_hash, row.key, version), meta);

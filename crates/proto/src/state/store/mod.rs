@@ -162,13 +162,19 @@ impl Store {
             tombstone_lifetime_ms: millis(config.tombstone_lifetime),
             datagram_entry_bytes_max: config.max_payload().saturating_sub(RECORD_OVERHEAD_BYTES),
             clock: HybridClock::default(),
-            ranking: Ranking::new(config.tombstone_lifetime, config.anti_entropy.lacks(RepairRule::Ranking)),
+            ranking: Ranking::new(
+                config.tombstone_lifetime,
+                config.anti_entropy.experiment_disables(RepairRule::Ranking),
+            ),
             coverage: Coverage::with_key_rows(
                 config.tombstone_lifetime,
                 Second(0),
                 config.anti_entropy.coverage_rows,
             ),
-            without: config.anti_entropy.without.filter(|rule| config.anti_entropy.lacks(*rule)),
+            without: config
+                .anti_entropy
+                .without
+                .filter(|rule| config.anti_entropy.experiment_disables(*rule)),
             pages: Pages::default(),
             keys: Keys::default(),
             tree: MerkleTree::new(),
@@ -390,7 +396,7 @@ impl Store {
         rows_fit && (bytes <= before || self.bytes - before + bytes <= self.limits.store_bytes_max)
     }
 
-    fn lacks(&self, rule: RepairRule) -> bool {
+    fn experiment_disables(&self, rule: RepairRule) -> bool {
         self.without == Some(rule)
     }
 

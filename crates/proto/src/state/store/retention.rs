@@ -86,7 +86,7 @@ pub(super) struct ShortTombstones {
 impl ShortTombstones {
     pub fn new(config: &Config) -> ShortTombstones {
         ShortTombstones {
-            lacks_inheritance: config.anti_entropy.lacks(RepairRule::Inheritance),
+            lacks_inheritance: config.anti_entropy.experiment_disables(RepairRule::Inheritance),
             ..ShortTombstones::default()
         }
     }

@@ -166,7 +166,7 @@ impl Updates {
     }
 
     /// Whether this rule is disabled.
-    pub fn lacks(&self, rule: UpdateRule) -> bool {
+    pub fn experiment_disables(&self, rule: UpdateRule) -> bool {
         cfg!(feature = "experiments") && self.disabled_rule == Some(rule)
     }
 
@@ -201,7 +201,8 @@ impl Updates {
         key: &[u8],
         write: UpdateWrite,
     ) -> WritePlan {
-        let is_lost = |lock: u64, rule: UpdateRule| !cx.view().holds_lock(lock) && !self.lacks(rule);
+        let is_lost =
+            |lock: u64, rule: UpdateRule| !cx.view().holds_lock(lock) && !self.experiment_disables(rule);
         if write.fence.is_some_and(|fence| is_lost(fence, UpdateRule::Fence)) {
             return WritePlan::Done(UpdateWritten::Fenced);
         }
@@ -216,7 +217,7 @@ impl Updates {
         // Write nothing if an unknown key stays without a value. Otherwise such updates would fill the store
         // with tombstones (`U7`).
         let is_unknown = held.is_none() && write.value.is_none() && write.fence.is_none();
-        let is_skipped = self.lacks(UpdateRule::WriteBack)
+        let is_skipped = self.experiment_disables(UpdateRule::WriteBack)
             && read.as_ref().map(|entry| &entry.value) == write.value.as_ref();
         if is_unknown || is_skipped {
             self.finish_round(cx.now.mono, key_hash, request);
@@ -225,7 +226,7 @@ impl Updates {
         // If a plain `set` or `delete` has written a higher version since the reservation, take a new
         // timestamp so that this write wins.
         let mut version = cx.store.ranking().mark(reserved, read_version);
-        if held >= Some(version) || self.lacks(UpdateRule::Reserve) {
+        if held >= Some(version) || self.experiment_disables(UpdateRule::Reserve) {
             let stamp = cx.store.clock().issue(cx.now.wall);
             version = cx.store.ranking().mark(Version { stamp, ..reserved }, read_version);
         }
@@ -395,7 +396,8 @@ impl Updates {
     /// that has lost its lock is dropped instead.
     pub fn retry(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
         let Some(round) = self.rounds.get(&key_hash) else { return };
-        let ignores_loss = self.lacks(UpdateRule::HeldWrite) || self.lacks(UpdateRule::HeldConfirm);
+        let ignores_loss = self.experiment_disables(UpdateRule::HeldWrite)
+            || self.experiment_disables(UpdateRule::HeldConfirm);
         if !cx.view().holds_lock(round.request) && !round.is_suspended && !ignores_loss {
             self.rounds.remove(&key_hash);
         } else if !self.try_advance_stage(cx, key_hash) {
@@ -432,7 +434,7 @@ impl Updates {
         let held = cx.store.version_at(key_hash);
         let is_newer = cx.view().outranks(held, peer_version);
         if is_newer
-            && !self.lacks(UpdateRule::Read)
+            && !self.experiment_disables(UpdateRule::Read)
             && let Some(entry) = cx.store.entry_at(key_hash)
         {
             self.send(from, self.entry_or_announcement(&entry, cx.roster.hasher()));
@@ -469,7 +471,7 @@ impl Updates {
             return;
         }
         let newest = held.map_or(highest, |held| held.max(highest));
-        if newest == reserved || self.lacks(UpdateRule::Reserve) {
+        if newest == reserved || self.experiment_disables(UpdateRule::Reserve) {
             self.record_answer(cx, key_hash, from, held);
         } else if cx.store.clock().observe(cx.now.wall, newest.stamp) {
             // The peer knows a higher version, so reserve again above it. A suspended update has no lock and

@@ -83,7 +83,7 @@ impl Updates {
         }
         match round.stage {
             Stage::Reserving => round.answers.get(&id).is_some_and(|peer_version| {
-                !view.outranks(*peer_version, held) || self.lacks(UpdateRule::Read)
+                !view.outranks(*peer_version, held) || self.experiment_disables(UpdateRule::Read)
             }),
             Stage::Prepared => true,
             Stage::Confirming { .. } => round.answers.contains_key(&id),
@@ -113,15 +113,16 @@ impl Updates {
     /// Whether an update has all the answers that its current stage needs, and still holds its lock.
     pub(super) fn is_stage_complete(&self, view: UpdateView<'_>, round: &Round) -> bool {
         !matches!(round.stage, Stage::Prepared)
-            && (self.unanswered_members(view, round).is_empty() || self.lacks(UpdateRule::AllLive))
+            && (self.unanswered_members(view, round).is_empty()
+                || self.experiment_disables(UpdateRule::AllLive))
             && !self.lacks_known_version(view, round)
-            && (self.has_quorum(view, round) || self.lacks(UpdateRule::Quorum))
-            && (view.holds_lock(round.request) || self.lacks(UpdateRule::HeldConfirm))
+            && (self.has_quorum(view, round) || self.experiment_disables(UpdateRule::Quorum))
+            && (view.holds_lock(round.request) || self.experiment_disables(UpdateRule::HeldConfirm))
     }
 
     /// Whether the key has changed since the caller read or wrote it.
     pub(super) fn is_superseded(&self, view: UpdateView<'_>, round: &Round) -> bool {
         round.basis.as_ref().is_some_and(|basis| basis.version != view.store.version_of(&round.key))
-            && !self.lacks(UpdateRule::Resume)
+            && !self.experiment_disables(UpdateRule::Resume)
     }
 }

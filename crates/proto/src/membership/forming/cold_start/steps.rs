@@ -56,7 +56,7 @@ impl Forming {
     /// this member neither completes the reads of its own updates nor responds to those of peers.
     pub fn blocks_updates(&self, view: &View<'_>) -> bool {
         (self.missed.blocks_updates(view.roster) || self.cold_start.blocks_updates(view.roster))
-            && !view.config.locks.lacks(LockRule::SavedVoters)
+            && !view.config.locks.experiment_disables(LockRule::SavedVoters)
     }
 
     /// Sends this member's saved voter list to a peer, unless neither member has storage. `is_request` asks the peer
@@ -107,7 +107,7 @@ impl Forming {
     }
 
     fn record_participation(&mut self, view: &View<'_>) {
-        if self.is_current() && !view.config.locks.lacks(LockRule::MissedUpdates) {
+        if self.is_current() && !view.config.locks.experiment_disables(LockRule::MissedUpdates) {
             self.cold_start.record_participation(view.roster);
         }
     }

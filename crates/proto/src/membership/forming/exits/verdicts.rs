@@ -91,7 +91,7 @@ impl Forming {
             }
             ExitAction::Contest { address, new_id } => self.contest_address(cx, address, new_id),
             ExitAction::Displaced(id) => {
-                if cx.view.config.locks.lacks(LockRule::AddressWait) {
+                if cx.view.config.locks.experiment_disables(LockRule::AddressWait) {
                     cx.locks.handle_peer(cx.at(), id, Presence::Exited);
                 }
             }
@@ -128,7 +128,7 @@ impl Forming {
     fn contest_address(&mut self, cx: &mut Context<'_>, address: SocketAddr, new_id: Option<MemberId>) {
         // Only in experiments that disable the `FirstHand` rule: treat a new member record as evidence that
         // earlier processes at the same address have exited.
-        if cx.view.config.locks.lacks(LockRule::FirstHand) && new_id.is_some() {
+        if cx.view.config.locks.experiment_disables(LockRule::FirstHand) && new_id.is_some() {
             let sharing = self.exits.instances_sharing_address(address, cx.view.roster);
             for id in sharing.into_iter().filter(|id| new_id != Some(*id)) {
                 cx.locks.handle_peer(cx.at(), id, Presence::Exited);

@@ -145,12 +145,12 @@ impl Forming {
         let (config, me) = (&cx.view.config.locks, cx.view.roster.me().address());
         for id in self.last_voters.missing(cx.view.roster) {
             let Some(at) = self.record_of(id).map(|record| record.address) else { continue };
-            if config.lacks(LockRule::AddressesProveNothing)
+            if config.experiment_disables(LockRule::AddressesProveNothing)
                 && (at == me || self.exits.has_live_member_at(at))
             {
                 self.give_up_last_voter(cx, id);
             }
-            if config.lacks(LockRule::PortsProveNothing) {
+            if config.experiment_disables(LockRule::PortsProveNothing) {
                 let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
                 cx.actions.push(Action::CheckPorts(check));
             }

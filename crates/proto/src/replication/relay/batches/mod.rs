@@ -205,7 +205,9 @@ impl Batches {
         candidates.iter().for_each(|id| self.probe(now, *id));
         let first_with = |health| candidates.iter().position(|id| self.health(roster, *id) == health);
         let Some(head) = first_with(LinkHealth::Good).or_else(|| first_with(LinkHealth::Lagging)) else {
-            self.by_datagram.extend((!candidates.is_empty()).then_some(half));
+            if !candidates.is_empty() {
+                self.by_datagram.push_back(half);
+            }
             return;
         };
         for (index, &id) in candidates.iter().enumerate().take(head + 1) {
@@ -392,7 +394,9 @@ impl Relay {
                     to_route.extend(copy.take_forwarding());
                     let own =
                         BatchDelivery { batch: copy.batch, span: span_of_member(id), may_bypass: false };
-                    by_datagram.extend(is_live.then_some(own));
+                    if is_live {
+                        by_datagram.push_back(own);
+                    }
                 }
                 if is_live && !by_datagram.is_empty() {
                     link.probe(now);

@@ -93,7 +93,7 @@ fn walk_response_depends_only_on_the_view() {
     };
     assert!(matches!(walk, Message::Walk { .. }), "{walk:?}");
     let (now, from) = (net.now(), net.peers[0].id);
-    let mut fresh = Sync::new(&net.config, &mut Rng::from_number(99));
+    let mut fresh = Reconciler::new(&net.config, &mut Rng::from_number(99));
     let p = &mut net.peers[1];
     let mut answers = Vec::new();
     for _ in 0..2 {

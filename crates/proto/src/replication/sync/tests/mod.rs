@@ -32,7 +32,7 @@ struct Peer {
     store: Store,
     roster: Roster,
     index: MemberIndex,
-    sync: Sync,
+    sync: Reconciler,
     budget: Budget,
     ended: Vec<(Tree, u64, bool)>,
     /// How many of the ended sessions count as a match.
@@ -138,7 +138,7 @@ impl Net {
                 for other in (0..count).filter(|&o| o != i) {
                     roster.merge(Now { mono: Mono(0), wall: Wall(START_MS) }, &member(other));
                 }
-                let mut sync = Sync::new(&config, &mut rng);
+                let mut sync = Reconciler::new(&config, &mut rng);
                 sync.set_rtt(Duration::from_millis(2));
                 Peer {
                     id: member(i).id(),
