@@ -231,7 +231,7 @@ impl DiskStore {
         for Rival { key_hash, mine, theirs } in rivals {
             if ranking.compare(wall, theirs.version, mine).is_gt() {
                 if mine > theirs.version && !mine.is_repeated() {
-                    replaced.push(key_hash);
+                    replaced.insert(key_hash);
                 }
                 rows::put(&Write::Entry { key_hash, entry: theirs }, body);
             } else if theirs.version > mine && !theirs.version.is_repeated() {
