@@ -31,7 +31,14 @@ const example = (file: string, name: string): string =>
 
 async function bundle(contents: string, resolveDir: string, format: 'esm' | 'cjs'): Promise<string> {
   const stdin = { contents, resolveDir }
-  const { outputFiles } = await build({ stdin, format, bundle: true, platform: 'node', write: false, logLevel: 'error' })
+  const { outputFiles } = await build({
+    stdin,
+    format,
+    bundle: true,
+    platform: 'node',
+    write: false,
+    logLevel: 'error',
+  })
   return outputFiles[0]?.text ?? ''
 }
 

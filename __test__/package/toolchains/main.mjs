@@ -73,14 +73,20 @@ async function attempt(project, { files, runs }) {
 }
 
 const { values, positionals } = parseArgs({
-  options: { built: { type: 'boolean', default: false }, as: { type: 'string' }, help: { type: 'boolean', short: 'h' } },
+  options: {
+    built: { type: 'boolean', default: false },
+    as: { type: 'string' },
+    help: { type: 'boolean', short: 'h' },
+  },
   allowPositionals: true,
 })
 const alias = values.as ?? 'hearsay'
 const unknown = positionals.find((name) => !(name in CASES))
 if (values.help || unknown !== undefined) {
   if (unknown !== undefined) console.error(`there is no case '${unknown}'`)
-  console.log(`npm run test:package -- toolchains [NAME... --built --as ALIAS]\n\n  ${Object.keys(CASES).join('\n  ')}`)
+  console.log(
+    `npm run test:package -- toolchains [NAME... --built --as ALIAS]\n\n  ${Object.keys(CASES).join('\n  ')}`,
+  )
   process.exit(unknown === undefined ? 0 : 2)
 }
 

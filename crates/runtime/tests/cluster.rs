@@ -117,7 +117,10 @@ async fn writes_and_deletes_replicate_with_and_without_encryption() {
         for m in &members {
             let ended = || m.recorder.has(|e| matches!(e, Event::JoinEnded { .. }));
             until("JoinEnded is emitted", ended).await;
-            assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberJoined(_))), 4);
+            // Events reach the listener after the member table has changed.
+            let joins = || m.recorder.count(|e| matches!(e, Event::MemberJoined(_)));
+            until("each join is emitted", || joins() >= 4).await;
+            assert_eq!(joins(), 4);
         }
         set(&members[3], "k", b"v");
         let took = until("the key is everywhere", || members.iter().all(|m| value(m, "k").is_some())).await;
