@@ -45,7 +45,7 @@ impl Disk {
                 Write::Entry { key_hash, entry } => drop(self.entries.insert(key_hash, entry)),
                 Write::NoEntry { key_hash } => drop(self.entries.remove(&key_hash)),
                 Write::Clusters(ids) => self.clusters = ids,
-                Write::Coverage(_) => {}
+                Write::Coverage(_) | Write::Left(_) => {}
                 other => panic!("a member without locks saved {other:?}"),
             }
         }
@@ -336,7 +336,9 @@ fn saved_peers_are_contacted_after_a_restart_without_seeds() {
 
     let mut again = start(at(10_000), &disk);
     assert_eq!(again.live_count(), 1, "nobody is a member before it was heard");
-    let known = disk.history.clone();
+    // With the same random seed, this process has the ID of the first, whose time it advances.
+    let known = Vec::from_iter(disk.history.iter().copied().filter(|(id, _)| *id != me));
+    assert_eq!(known.len(), 2);
     save_all(&mut again, at(10_000), &mut disk);
     assert!(known.iter().all(|row| disk.history.contains(row)), "the next run goes on with what was heard");
     again.join(at(10_000), Vec::new());
