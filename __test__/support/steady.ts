@@ -42,7 +42,7 @@ const NO_BLOCKS: BlockedLoops = { peers: [], episode: 0, forMs: 0, isResumeKnown
 /** A cache reads its clock every 250 ms, so a longer gap is a stall. */
 const READING_GAP_MAX_MS = 300
 
-/** A clock that stands still during a stall, so that a cache does not clear itself afterwards. */
+/** A clock that stops during a stall, so that a cache does not clear itself afterwards. */
 class SteadyClock extends Clock {
   #stalledMs = 0
   #last = this.#read()

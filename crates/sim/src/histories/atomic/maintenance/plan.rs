@@ -36,7 +36,7 @@ pub enum Operation {
     /// The members restart one at a time. With `cuts_first`, the first updated member leads the job, and its server
     /// is then partitioned.
     Rollout { stop: Stop, moves: bool, changes_profile: bool, cuts_first: bool },
-    /// One member leaves for good, and a rollout gives the others the shorter list of seeds.
+    /// One member leaves permanently, and a rollout gives the others the shorter list of seeds.
     Retire,
     /// Two members on new servers take over from the last old one. The old servers then boot behind a partition,
     /// without that member's directory. With `reuses_address`, a member with an empty one has its address.
