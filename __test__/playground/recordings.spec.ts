@@ -2,6 +2,7 @@
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import type { TapMessage } from '../../ts/native.js'
+import type { Settings } from '../../ts/playground/model.js'
 import { RoleClassifier } from '../../ts/playground/roles.js'
 import { WalkTracker } from '../../ts/playground/walks.js'
 import type { Packet } from '../../ts/playground/wiretap.js'
@@ -25,8 +26,8 @@ function packet(route: string, messages: TapMessage[], isRepair = false): Packet
 }
 
 /** Classifies packets such as `ab ihave rumor_poll`. Only the member `a` has the write. */
-function roles(...lines: string[]): string {
-  const classifier = new RoleClassifier(ID)
+function rolesWith(settings: Pick<Settings, 'mode' | 'flush'>, ...lines: string[]): string {
+  const classifier = new RoleClassifier(ID, settings)
   return lines
     .map((line) => {
       const [route = '', ...kinds] = line.split(' ')
@@ -42,6 +43,7 @@ function roles(...lines: string[]): string {
 }
 
 test('a copy is pushed or pulled, depending on which member started the exchange', (t) => {
+  const roles = (...lines: string[]) => rolesWith({ mode: 'push-pull', flush: true }, ...lines)
   t.is(roles('ab record'), 'pushed')
   t.is(roles('ab ihave', 'ba want', 'ab record'), 'summary request pushed')
   t.is(roles('ab ihave rumor_poll', 'ba want', 'ab record'), 'summary request pushed')
@@ -53,8 +55,20 @@ test('a copy is pushed or pulled, depending on which member started the exchange
   t.is(roles('ab other', 'ab heartbeat'), '- -')
 })
 
+test('a copy is pulled even if its sender was too busy to answer each poll or request in turn', (t) => {
+  const pull = (...lines: string[]) => rolesWith({ mode: 'pull-only', flush: false }, ...lines)
+  const twoPolls = ['ba rumor_poll', 'ba rumor_poll']
+  t.is(
+    pull(...twoPolls, 'ab ihave', 'ab ihave', 'ba want', 'ba want', 'ab record', 'ab record'),
+    'poll poll summary summary request request pulled pulled',
+  )
+  const pushPull = (...lines: string[]) => rolesWith({ mode: 'push-pull', flush: false }, ...lines)
+  t.is(pushPull('ba rumor_poll', 'ab ihave rumor_poll', 'ab record'), 'poll summary pulled')
+  t.is(pushPull('ab ihave rumor_poll', 'ba want', 'ab record'), 'summary request pushed')
+})
+
 test('only the acknowledgement of a datagram that carried the write belongs to it', (t) => {
-  const classifier = new RoleClassifier(ID)
+  const classifier = new RoleClassifier(ID, { mode: 'tree', flush: true })
   classifier.classify(
     packet('ab', [
       { kind: 'relay', relayNumbers: [5] },
@@ -109,4 +123,39 @@ test('a walk has the nodes that were compared, and the newer version of each key
   t.is(nodes.length, 33)
   t.deepEqual(keys, [{ key: 'color', level: 2, index: 0x3a, to: 'b', step: 9 }])
   t.is(bytes, 90)
+})
+
+/** Follows repairs of one key, given as packets such as `ab want 2`, which requests its version 2. */
+function lastRepair(...sessions: string[][]) {
+  const walks = new WalkTracker()
+  for (const lines of sessions) {
+    walks.forget()
+    for (const line of lines) {
+      const [route = '', kind = '', version] = line.split(' ')
+      const ids = [Number(version)]
+      const messages = {
+        list: [{ kind, seq: 1, ranges: [{ first: 0, last: 0xffff, records: 1 }] }],
+        diff: [
+          { kind, seq: 1 },
+          { kind: 'ihave', ids },
+        ],
+        record: [{ kind, ids, keys: ['color'] }],
+      }[kind] ?? [{ kind, ids }]
+      walks.observe({ type: 'sent', at: 0, packet: packet(route, messages, true) })
+    }
+  }
+  return walks.view
+}
+
+test('a walk continues when a member answers with a newer version than the offered or requested one', (t) => {
+  const counterOffer = ['ab list', 'ba diff 1', 'ab ihave 2', 'ba want 2', 'ab record 2']
+  // The last packet is gossip about the repaired key.
+  t.like(lastRepair([...counterOffer, 'ba ihave 2']), { keys: [{ key: 'color', to: 'b' }], bytes: 50 })
+  t.like(lastRepair(['ab list', 'ba diff 1', 'ab want 1', 'ba record 2']), { keys: [{ to: 'a' }], bytes: 40 })
+})
+
+test('a second repair of a key does not continue the first walk', (t) => {
+  const first = ['ab list', 'ba diff 1', 'ab want 1', 'ba record 1']
+  const second = ['ba list', 'ab diff 2', 'ba want 2', 'ab ihave 3', 'ba want 3', 'ab record 3']
+  t.like(lastRepair(first, second), { requester: 'b', keys: [{ to: 'b' }], bytes: 60 })
 })

@@ -14,6 +14,7 @@ const NAMESPACE_PREFIX = /^\u{10ffff}{2}hearsay\//u
 
 const indexAt = (level: number, bucket: number): number => Math.floor(bucket / FANOUT ** (LEVEL_MAX - level))
 const bucketOf = (id: number): number => Math.floor(id / IDS_PER_BUCKET)
+const memberBucket = (member: string, id: number): string => `${member} ${bucketOf(id)}`
 const hex = (digest: number): string => digest.toString(16).padStart(8, '0')
 
 let lastId = 0
@@ -26,9 +27,12 @@ export class Session {
   lastSentAt: number
   /** The kind of each request. A `diff` answers both kinds, but describes nodes only for a `walk`. */
   readonly #requests = new Map<number, 'walk' | 'list'>()
-  /** The records that a member has been offered, and those that it has requested, by member and ID. */
+  /** The records that a member has been offered, by member and ID. */
   readonly #offered = new Set<string>()
+  /** The open requests, by member and bucket, because the response can be a newer version. */
   readonly #requested = new Set<string>()
+  /** The last ID that a member has received in any message, by member and bucket. */
+  readonly #lastReceived = new Map<string, number>()
   /** The last record that was sent in each bucket. */
   readonly #sent = new Map<number, { id: number; moved: Walk['keys'][number] }>()
   readonly #nodes = new Map<string, TreeNode>()
@@ -53,8 +57,10 @@ export class Session {
     return messages.some(({ kind, ids = [] }) =>
       ids.some((id) => {
         if (kind === 'want') return this.#offered.has(`${from} ${id}`)
-        if (kind === 'record') return this.#requested.has(`${to} ${id}`)
-        return kind === 'ihave' && this.#outdatedBy(from, id) !== undefined
+        if (kind === 'record') return this.#requested.has(memberBucket(to, id))
+        // A member that receives the ID of an outdated version offers its own.
+        const received = this.#lastReceived.get(memberBucket(from, id))
+        return kind === 'ihave' && received !== undefined && received !== id
       }),
     )
   }
@@ -84,6 +90,7 @@ export class Session {
     if (seq === undefined && ids.length === 0) return
     if (!row.kinds.includes(kind)) row.kinds.push(kind)
     for (const id of ids) {
+      this.#lastReceived.set(memberBucket(row.to, id), id)
       if (kind === 'ihave') this.#addOffer(id, row)
       if (kind === 'want') this.#addRequest(id, row)
     }
@@ -150,7 +157,7 @@ export class Session {
   }
 
   #addRequest(id: number, row: WalkPacket): void {
-    this.#requested.add(`${row.from} ${id}`)
+    this.#requested.add(memberBucket(row.from, id))
     row.requested++
   }
 
@@ -159,7 +166,7 @@ export class Session {
     const { level, index } = this.#deepestNode(bucket, bucket)
     const moved = { key, level, index, to: row.to, step }
     row.records++
-    this.#requested.delete(`${row.to} ${id}`)
+    this.#requested.delete(memberBucket(row.to, id))
     this.#sent.set(bucket, { id, moved })
     // A record that was lost is sent again.
     this.view.keys = [...this.view.keys.filter((earlier) => earlier.key !== key), moved]

@@ -61,7 +61,7 @@ export class SpreadTracker {
     this.#rumorId = rumorOf(writer.cluster, key)?.id ?? Number.NaN
     this.#writer = writer.cluster
     this.#replicas = new Map(members.map(({ name, cluster }) => [cluster, { name, wasHot: false }]))
-    this.#roles = new RoleClassifier(this.#rumorId)
+    this.#roles = new RoleClassifier(this.#rumorId, settings)
     this.sample(at)
   }
 

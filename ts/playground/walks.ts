@@ -57,7 +57,10 @@ export class WalkTracker {
     const ofSender = this.#startedBy(from, to)
     const ofReceiver = this.#startedBy(to, from)
     const { kind, seq, salt } = messages.find((message) => message.seq !== undefined) ?? {}
-    if (seq === undefined) return [...ofSender, ...ofReceiver].find((session) => session.expects(packet))
+    if (seq === undefined) {
+      const newestFirst = [...ofSender, ...ofReceiver].sort((a, b) => b.view.id - a.view.id)
+      return newestFirst.find((session) => session.expects(packet))
+    }
     if (kind === 'diff') return ofReceiver.find((session) => session.hasRequest(seq))
     const [latest] = ofSender
     const continues =
