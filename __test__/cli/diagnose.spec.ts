@@ -10,8 +10,9 @@ import type { TopicsAnswer } from '../../ts/operation/http/topics.js'
 import { SPACES } from '../../ts/state/watchers.js'
 import { hearsay, start } from '../support/cli.js'
 import { ask } from '../support/http.js'
+import { tickingClock } from '../support/slow-clock.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import { createSteadyCluster, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const ESCAPE = '\x1b[2J'
@@ -246,16 +247,12 @@ test.serial(
     const { tc, a, b, get, print } = await startCluster(t, 3)
     await b.state.update('n', () => 1)
     tc.isolate(2)
-    // A process that got too little CPU time correctly blames its own event loop, so that call is repeated.
-    const timeOut = async (member: Cluster, call: (options: { timeoutMs: number }) => Promise<unknown>) => {
-      let attempts = 0
-      do await t.throwsAsync(call({ timeoutMs: 1_500 * ++attempts }))
-      while (internalsOf(member).slowCalls?.list().at(-1)?.reason === 'event-loop')
-      return attempts
-    }
-    const [updates, spreads] = await Promise.all([
-      timeOut(b, (options) => b.state.update(`n${ESCAPE}`, () => 2, options)),
-      timeOut(a, (options) => a.namespace('sessions').state.setAndSpread('secret', 1, options)),
+    // A call that was mostly stalled would correctly blame its own event loop.
+    tickingClock(t)
+    const options = { timeoutMs: OUTLASTS_STALL_MS }
+    await Promise.all([
+      t.throwsAsync(b.state.update(`n${ESCAPE}`, () => 2, options)),
+      t.throwsAsync(a.namespace('sessions').state.setAndSpread('secret', 1, options)),
     ])
     const pending = a.state.setAndSpread('late', 1, { timeoutMs: 100_000 })
     await until(
@@ -282,9 +279,9 @@ test.serial(
       { member: 'm0', operation: 'spread', key: undefined, ...waited },
     )
     const hasMetric = (member: Cluster, line: string) => member.prometheus().split('\n').includes(line)
-    t.true(hasMetric(b, `hearsay_update_duration_seconds_count{space="",outcome="error"} ${updates}`))
+    t.true(hasMetric(b, 'hearsay_update_duration_seconds_count{space="",outcome="error"} 1'))
     t.true(hasMetric(b, 'hearsay_update_duration_seconds_count{space="",outcome="ok"} 1'))
-    t.true(hasMetric(a, `hearsay_spread_duration_seconds_count{space="sessions",outcome="error"} ${spreads}`))
+    t.true(hasMetric(a, 'hearsay_spread_duration_seconds_count{space="sessions",outcome="error"} 1'))
     tc.heal()
     await pending
     const text = await print('slow')

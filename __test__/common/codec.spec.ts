@@ -6,6 +6,9 @@ import { attempt } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { extendLeases } from '../support/steady.js'
+
+extendLeases()
 
 test('decoded bytes own their ArrayBuffer, however short they are', async (t) => {
   await using tc = await createPatientCluster(2, { codec: 'bytes' })

@@ -9,6 +9,7 @@ import { Cluster, type Logger } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { staggerTests } from '../support/stagger.js'
+import { extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 interface Line {
@@ -23,6 +24,7 @@ function collect(lines: Line[]): Logger {
   return { debug: write('debug'), info: write('info'), warn: write('warn'), error: write('error') }
 }
 
+extendLeases()
 staggerTests()
 
 test('the log names a dead member, its accusers and their evidence', async (t) => {

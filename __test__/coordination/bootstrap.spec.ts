@@ -9,7 +9,7 @@ import { Cluster } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
 import { freeAddress, freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, LONG_LEASES } from '../support/steady.js'
+import { createSteadyCluster, extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { settleVoters, untilAllVote } from '../support/voters.js'
 
@@ -18,6 +18,7 @@ const wait = { timeoutMs: 100_000 }
 const problem = (cluster: Cluster, code: string) => cluster.health().problems.find((p) => p.code === code)
 const order = (cluster: Cluster, options = wait) => cluster.state.update('orders', (n = 0) => n + 1, options)
 
+extendLeases()
 staggerTests()
 
 test('a cluster with manual bootstrap grants locks only after bootstrap-locks', async (t) => {
@@ -51,7 +52,7 @@ async function withoutTheLastMember(t: ExecutionContext, afterStop?: (address: s
   async function start(name: string, seed?: Cluster): Promise<Cluster> {
     const seeds = seed === undefined ? [] : [seed.self.address]
     const [bind, storage] = [await freeAddress(), { path: join(directory, name) }]
-    const cluster = await Cluster.start({ ...LONG_LEASES, name, seeds, bind, storage, logger: {} })
+    const cluster = await Cluster.start({ name, seeds, bind, storage, logger: {} })
     started.push(cluster)
     return cluster
   }

@@ -67,26 +67,17 @@ test('each side of a partition grants a claim once, unless it has fewer than min
 })
 
 test.serial('a member that has reached one seed waits for the other before it claims', async (t) => {
-  for (let tries = 0; tries < 10; tries++) {
-    await using one = await createTestCluster(1, { name: 'far' })
-    await using two = await createTestCluster(1)
-    const [far, near] = [...one.clusters, ...two.clusters] as [Cluster, Cluster]
-    t.true(await far.claim('job'))
-    one.isolate(0)
-    const began = performance.now()
-    const member = await two.add({ seeds: [near.self.address, far.self.address] })
-    const hasty = member.claim('other job', { timeoutMs: 300 }).catch((error) => error.code)
-    const patient = member.claim('job', { timeoutMs: 60_000 })
-    await hasty
-    one.heal()
-    await member.join([far.self.address])
-    const results = [await hasty, await patient]
-    // A member stops waiting after 5.25 s by design, and a busy machine can be that slow.
-    if (performance.now() - began > 5_000) continue
-    t.deepEqual(results, ['ERR_HEARSAY_TIMEOUT', false])
-    return
-  }
-  t.fail('each of ten attempts took more than 5 s')
+  await using one = await createSteadyCluster(1, { name: 'far' })
+  await using two = await createSteadyCluster(1)
+  const [far, near] = [...one.clusters, ...two.clusters] as [Cluster, Cluster]
+  t.true(await far.claim('job'))
+  one.isolate(0)
+  const member = await two.add({ seeds: [near.self.address, far.self.address] })
+  const patient = member.claim('job', PATIENT)
+  await t.throwsAsync(member.claim('other job', { timeoutMs: 300 }), { code: 'ERR_HEARSAY_TIMEOUT' })
+  one.heal()
+  await member.join([far.self.address])
+  t.false(await patient)
 })
 
 test('claims survive a full restart with storage, and a rolling restart without it', async (t) => {

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Held, type LeaderChange } from '../../ts/index.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import { createSteadyCluster, extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 type Three = [Cluster, Cluster, Cluster]
@@ -21,6 +21,7 @@ async function nextLeader(changes: AsyncIterator<LeaderChange>): Promise<string 
   return (await changes.next()).value.leader?.member.name
 }
 
+extendLeases()
 staggerTests()
 
 test('a leader fences set, delete and update with its lock, in and across namespaces', async (t) => {

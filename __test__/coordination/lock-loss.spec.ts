@@ -7,7 +7,7 @@ import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Cluster } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { staggerTests } from '../support/stagger.js'
-import { LONG_LEASES, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.js'
+import { extendLeases, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
@@ -35,6 +35,7 @@ function mockLocks({ attendMs = 60_000 } = {}) {
   return { addon, locks }
 }
 
+extendLeases()
 staggerTests()
 
 test('lock() rejects if the lease expired during the function, even before the loss event', async (t) => {
@@ -205,7 +206,7 @@ test('event loop liveness is reported to the engine only while a lock is held', 
 })
 
 test('a lock is kept for longer than blockedMaxMs while the event loop runs', async (t) => {
-  await using cluster = await Cluster.start({ ...LONG_LEASES, locks: { blockedMaxMs: OUTLASTS_STALL_MS } })
+  await using cluster = await Cluster.start({ locks: { blockedMaxMs: OUTLASTS_STALL_MS } })
   await using held = await cluster.lock('key', PATIENT)
   await sleep(1.5 * OUTLASTS_STALL_MS)
   t.true(held.valid)

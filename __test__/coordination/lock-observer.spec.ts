@@ -3,6 +3,7 @@ import test from 'ava'
 import { Cluster, type Held } from '../../ts/index.js'
 import { faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
+import { extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { untilAllVote } from '../support/voters.js'
 
@@ -21,6 +22,7 @@ function logged() {
 const untilAborted = ({ signal }: Held): Promise<void> => sleep(1e6, undefined, { signal })
 const series = (cluster: Cluster): string[] => cluster.prometheus().split('\n')
 
+extendLeases()
 staggerTests()
 
 test('a partitioned leader logs the lost lock and its step down, and the gauge moves to the new leader', async (t) => {

@@ -8,7 +8,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION, LONG_LEASES, OUTLASTS_STALL_MS } from '../support/steady.js'
+import { createSteadyCluster, DEFAULT_DETECTION, extendLeases, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { settleVoters, untilAllVote } from '../support/voters.js'
 
@@ -17,6 +17,7 @@ const timeoutMs = 60_000
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
 
+extendLeases()
 staggerTests()
 
 test.serial('a key has one holder at a time, and its fencing tokens increase', async (t) => {
@@ -126,10 +127,10 @@ test.serial(
 
 // Serial, because its state transfers occupy the native thread that all members in this file share.
 test.serial('a new member gets a lock only after it has synced the writes of earlier holders', async (t) => {
-  await using a = await Cluster.start(LONG_LEASES)
+  await using a = await Cluster.start()
   for (let i = 0; i < 10_000; i++) a.state.set(`fill/${i}`, 'x'.repeat(1_000))
   await a.lock('count', () => a.state.set('count', 1))
-  const newcomer = { ...LONG_LEASES, seeds: [a.self.address], joinTimeoutMs: 10 }
+  const newcomer = { seeds: [a.self.address], joinTimeoutMs: 10 }
   await using b = await Cluster.start(newcomer)
   await using c = await Cluster.start(newcomer)
   const seen = [
@@ -251,7 +252,10 @@ test.serial(
     }
     await until(() => names.every((name) => b.member(name)?.liveness === 'dead'), { everyMs: 50 })
     await until(() => names.every((name) => a.member(name)?.liveness === 'dead'), { everyMs: 50 })
-    const refused = await t.throwsAsync(a.lock('key', { timeoutMs: 500 }))
+    // The coordinator grants locks until its lease expires.
+    const refusal = () => a.lock('key', () => undefined, { timeoutMs: 500 }).catch((error) => error)
+    await until(async () => (await refusal())?.code === 'ERR_HEARSAY_NO_QUORUM', { everyMs: 200 })
+    const refused = await refusal()
     t.is(code(refused), 'ERR_HEARSAY_NO_QUORUM')
     for (const text of [String(refused), await problem()]) {
       t.regex(text, /2 of 5 voters answer/)

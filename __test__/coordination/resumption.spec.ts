@@ -6,7 +6,10 @@ import test, { type ExecutionContext } from 'ava'
 import { forceLeaveWarning } from '../../ts/health/force-leave.js'
 import { Cluster, type Problem } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
+import { extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
+
+extendLeases()
 
 const NAMES = ['web-1', 'web-2', 'web-10']
 const wait = { timeoutMs: 60_000 }

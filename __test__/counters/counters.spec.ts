@@ -10,7 +10,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { seeded } from '../support/seeded.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import { createSteadyCluster, extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { DAY } from './model.js'
 
@@ -23,6 +23,7 @@ const defaults = { profile: 'lan' } as const
 const allHave = (sets: Counters[], key: string, sum: number) =>
   until(() => sets.every((set) => set.get(key) === sum))
 
+extendLeases()
 staggerTests()
 
 test('both sides of a partition count, the sums merge, and leave loses nothing', async (t) => {

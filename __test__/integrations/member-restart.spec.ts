@@ -18,8 +18,10 @@ import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { presence } from '../../ts/presence/index.js'
-import { startSteadyMember } from '../support/steady.js'
+import { extendLeases, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
+
+extendLeases()
 
 const timeoutMs = 60_000
 const failureDetector = { patienceMs: 30_000 }

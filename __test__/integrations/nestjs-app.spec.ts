@@ -22,13 +22,14 @@ import { HearsayIoAdapter } from '../../ts/integrations/nestjs-websockets.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import { createSteadyCluster, extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 100_000
 const QUIET = { logger: false, abortOnError: false, forceCloseConnections: true } as const
 const members = await createSteadyCluster(3)
 const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
+extendLeases()
 staggerTests()
 
 test.after.always(() => members.stopAll())

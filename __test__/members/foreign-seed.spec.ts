@@ -1,7 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
-import { monitorEventLoopDelay } from 'node:perf_hooks'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { until } from '../support/until.js'
 
@@ -47,8 +46,8 @@ for (const [title, serve, expected] of [
   })
 }
 
-/** The first diagnosis of a seed that passes connections to these members in turn. `undefined` is a lost backend. */
-async function diagnoseBalancer(backends: (Cluster | undefined)[], keys: Buffer[]): Promise<string> {
+/** The address of a proxy that passes connections to these members in turn. `undefined` is a lost backend. */
+async function startBalancer(t: ExecutionContext, backends: (Cluster | undefined)[]): Promise<string> {
   let turn = 0
   // Port checks send nothing, and so take no turn.
   const proxy = createServer((socket) => {
@@ -62,12 +61,8 @@ async function diagnoseBalancer(backends: (Cluster | undefined)[], keys: Buffer[
     })
   })
   await once(proxy.unref().listen(0, '127.0.0.1'), 'listening')
-  const seeds = [`127.0.0.1:${(proxy.address() as AddressInfo).port}`]
-  await using cluster = await Cluster.start({ seeds, keys, joinTimeoutMs: 10, logger: {} })
-  const found = () => cluster.health().problems.find(({ message }) => /TCP|proxy/.test(message))
-  await until(found, { everyMs: 50 })
-  proxy.close()
-  return found()?.message ?? ''
+  t.teardown(() => proxy.close())
+  return `127.0.0.1:${(proxy.address() as AddressInfo).port}`
 }
 
 test.serial(
@@ -80,16 +75,11 @@ test.serial(
       [undefined, /a proxy listens there|over TCP/],
       [other, /does not accept this member/],
     ] as const) {
-      // The probe times the proxy's close, so only a stall of the proxy's event loop excuses a wrong diagnosis.
-      const delay = monitorEventLoopDelay()
-      delay.enable()
-      let message: string
-      do {
-        delay.reset()
-        message = await diagnoseBalancer([first, same], keys)
-      } while (!expected.test(message) && delay.max > 50e6)
-      delay.disable()
-      t.regex(message, expected)
+      const seeds = [await startBalancer(t, [first, same])]
+      await using cluster = await Cluster.start({ seeds, keys, joinTimeoutMs: 10, logger: {} })
+      // A probe times the proxy's close. If a stall misleads one, the member's next probe corrects it.
+      const isDiagnosed = () => cluster.health().problems.some(({ message }) => expected.test(message))
+      await t.notThrowsAsync(until(isDiagnosed, { everyMs: 50 }))
     }
   },
 )

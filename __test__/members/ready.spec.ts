@@ -9,9 +9,10 @@ import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { Joining } from '../../ts/members/joining.js'
 import { freeAddress } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
-import { PATIENT } from '../support/steady.js'
+import { extendLeases, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
+extendLeases()
 staggerTests()
 
 test.serial('a member without other seeds is ready when start() resolves', async (t) => {

@@ -4,8 +4,10 @@ import { seedCensusOf } from '../../ts/internals.js'
 import { child } from '../support/child.js'
 import { freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
+import { extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
 
+extendLeases()
 staggerTests()
 
 test('workers that share a port and reach no seed are not ready, and grant no lock or claim', async (t) => {

@@ -8,6 +8,7 @@ import { keyringOf } from '../../ts/internals.js'
 import { changeKeys } from '../../ts/operation/operator/rotation.js'
 import { portOf, startBehind, startRecorder } from '../support/recorder.js'
 import { staggerTests } from '../support/stagger.js'
+import { extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const keys = [randomBytes(32)]
@@ -35,6 +36,7 @@ function replay(stream: readonly Buffer[], port: number): Promise<number> {
   })
 }
 
+extendLeases()
 staggerTests()
 
 test('a recorded stream contains no plaintext, and no member executes or answers its replay', async (t) => {

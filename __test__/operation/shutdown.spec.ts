@@ -15,9 +15,16 @@ import { defaultDelayMs } from '../../ts/operation/shutdown.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, OUTLASTS_STALL_MS, PATIENT, startSteadyMember } from '../support/steady.js'
+import {
+  createSteadyCluster,
+  extendLeases,
+  OUTLASTS_STALL_MS,
+  PATIENT,
+  startSteadyMember,
+} from '../support/steady.js'
 import { until } from '../support/until.js'
 
+extendLeases()
 staggerTests()
 
 test('shutdown() leaves the cluster even if server.close() throws', async (t) => {

@@ -6,6 +6,9 @@ import { Claims } from '../../ts/coordination/claim.js'
 import { Cluster, lazyCluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { extendLeases } from '../support/steady.js'
+
+extendLeases()
 
 test('lock() rejects a function after the options, and holds no lock afterwards', async (t) => {
   await using tc = await createTestCluster(1)

@@ -33,7 +33,7 @@ import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, makeSteady } from '../support/steady.js'
+import { createSteadyCluster, extendLeases, makeSteady } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 60_000
@@ -48,6 +48,7 @@ const lazy = lazyCluster({
   failureDetector: { patienceMs: 30_000 },
 })
 
+extendLeases()
 staggerTests()
 
 test.before(async () => {

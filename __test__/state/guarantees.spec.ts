@@ -8,6 +8,7 @@ import test from 'ava'
 import { Cluster, type StateChange } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
+import { extendLeases } from '../support/steady.js'
 import { until } from '../support/until.mjs'
 
 /** Test clusters default to the `local` profile, so select the production default. */
@@ -28,6 +29,7 @@ function tick(): void {
   while (Date.now() <= now + 1);
 }
 
+extendLeases()
 staggerTests()
 
 test('both sides of a partition accept writes, and the last write, delete or expiry wins', async (t) => {

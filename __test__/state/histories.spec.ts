@@ -8,8 +8,10 @@ import { readBackup } from '../../ts/cli/backup-file.js'
 import { counters } from '../../ts/counters/index.js'
 import { Cluster, type Problem } from '../../ts/index.js'
 import type { BackupEntry } from '../../ts/operation/http/backup-format.js'
-import { PATIENT } from '../support/steady.js'
+import { extendLeases, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
+
+extendLeases()
 
 const order = (member: Cluster): Promise<unknown> => member.state.update('orders', (n = 0) => Number(n) + 1)
 const discards = (member: Cluster): Problem | undefined =>

@@ -8,7 +8,7 @@ import { Cluster, type StateChange } from '../../ts/index.js'
 import { hostOf } from '../../ts/state/state.js'
 import { faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, OUTLASTS_STALL_MS } from '../support/steady.js'
+import { createSteadyCluster, extendLeases, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 interface Schema {
@@ -24,6 +24,7 @@ async function take<T>(from: AsyncIterable<T>, count: number): Promise<T[]> {
   return items
 }
 
+extendLeases()
 staggerTests()
 
 test('set(), get(), has(), delete() and size work on a single member', async (t) => {

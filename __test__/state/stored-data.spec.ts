@@ -13,7 +13,7 @@ import { Cluster } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { hearsay } from '../support/cli.js'
 import { staggerTests } from '../support/stagger.js'
-import { LONG_LEASES } from '../support/steady.js'
+import { extendLeases } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const FIXTURES = fileURLToPath(new URL('fixtures', import.meta.url))
@@ -41,7 +41,7 @@ async function copyOf(t: ExecutionContext, release: Release, ...names: string[])
 }
 
 const start = (name: string, path: string, seeds: string[] = []) =>
-  Cluster.start({ ...LONG_LEASES, name, cluster: 'fixture', storage: { path }, seeds, logger: {} })
+  Cluster.start({ name, cluster: 'fixture', storage: { path }, seeds, logger: {} })
 const formatOf = async (path: string) => (await readFile(join(path, 'hearsay.log'))).readUInt32LE(8)
 const nextOrder = (cluster: Cluster) =>
   cluster.state.update('orders', (count) => Number(count) + 1, { timeoutMs: 60_000 })
@@ -66,6 +66,7 @@ async function assertData(t: ExecutionContext, cluster: Cluster, orders: number)
   t.is(await get('logged-out'), null)
 }
 
+extendLeases()
 staggerTests()
 
 for (const release of Object.keys(RELEASES) as Release[]) {

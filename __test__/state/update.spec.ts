@@ -2,7 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import test from 'ava'
 import { Cluster, type HearsayError } from '../../ts/index.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, LONG_LEASES } from '../support/steady.js'
+import { createSteadyCluster, extendLeases } from '../support/steady.js'
 
 const increment = (n = 0) => n + 1
 const codeOf = (result: PromiseSettledResult<unknown>) =>
@@ -10,6 +10,7 @@ const codeOf = (result: PromiseSettledResult<unknown>) =>
     ? result.value
     : ((result.reason as HearsayError).code ?? result.reason.message)
 
+extendLeases()
 staggerTests()
 
 test.serial(
@@ -44,7 +45,7 @@ test('exactly one of the callers that take a value concurrently gets it', async 
 })
 
 test('a failing update in a batch changes nothing, and the other updates succeed', async (t) => {
-  await using cluster = await Cluster.start(LONG_LEASES)
+  await using cluster = await Cluster.start()
   const { state } = cluster
   const append =
     (item: string) =>
@@ -85,7 +86,7 @@ test('a failing update in a batch changes nothing, and the other updates succeed
 })
 
 test('namespaces have their own keys and codecs, and the function gets a copy of bytes', async (t) => {
-  await using cluster = await Cluster.start(LONG_LEASES)
+  await using cluster = await Cluster.start()
   const { state } = cluster.namespace('raw', { codec: 'bytes' })
   const given = Uint8Array.of(1)
   await Promise.allSettled([
@@ -103,7 +104,7 @@ test('namespaces have their own keys and codecs, and the function gets a copy of
 })
 
 test('each function runs in the async context of its caller', async (t) => {
-  await using cluster = await Cluster.start(LONG_LEASES)
+  await using cluster = await Cluster.start()
   const context = new AsyncLocalStorage<string>()
   const read = () => cluster.state.update('k', () => context.getStore())
   t.deepEqual(await Promise.all([context.run('a', read), context.run('b', read)]), ['a', 'b'])
@@ -124,8 +125,8 @@ test.serial('updates of more keys than the concurrency limit all complete', asyn
 })
 
 test('update() rejects invalid arguments with a typed error and changes nothing', async (t) => {
-  await using cluster = await Cluster.start(LONG_LEASES)
-  await using other = await Cluster.start(LONG_LEASES)
+  await using cluster = await Cluster.start()
+  await using other = await Cluster.start()
   await using foreign = await other.lock('job')
   const update = cluster.state.update.bind(cluster.state) as (...given: unknown[]) => Promise<unknown>
   const never = () => t.fail('the function ran')
@@ -176,7 +177,7 @@ test('values too long for a datagram are updated, and one over the limit fails o
 })
 
 test('fenced writes work while their lock is held, and change nothing after its release', async (t) => {
-  await using cluster = await Cluster.start(LONG_LEASES)
+  await using cluster = await Cluster.start()
   const { state } = cluster.namespace('jobs')
   const lock = await cluster.lock('job')
   state.set('a', 1, { lock })
@@ -204,7 +205,7 @@ test('fenced writes work while their lock is held, and change nothing after its 
 })
 
 test('a schema types the function and the result of update', async (t) => {
-  await using cluster = await Cluster.start<{ state: { orders: number } }>(LONG_LEASES)
+  await using cluster = await Cluster.start<{ state: { orders: number } }>()
   const number: number = await cluster.state.update('orders', (n = 0) => n + 1)
   t.is(number, 1)
   // @ts-expect-error the key may have no value

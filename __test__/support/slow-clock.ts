@@ -17,3 +17,18 @@ export function slowClock(t: ExecutionContext): () => void {
     skippedMs += 60_000
   }
 }
+
+/** Advances the library's clock only from a timer until the test ends, so that it sees no stall. The test must be serial. */
+export function tickingClock(t: ExecutionContext): void {
+  const TICK_MS = 10
+  const { now } = performance
+  let time = now()
+  const timer = setInterval(() => {
+    time += TICK_MS
+  }, TICK_MS)
+  performance.now = () => time
+  t.teardown(() => {
+    clearInterval(timer)
+    performance.now = now
+  })
+}

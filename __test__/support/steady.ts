@@ -16,13 +16,18 @@ export const PATIENT = { timeoutMs: 60_000 } as const
 /** For a timeout that the test lets expire, but only after something else has happened within it. */
 export const OUTLASTS_STALL_MS = 6_000
 
-const leases = (areLong: boolean): object => ({ [EXTENDS_LEASES]: areLong })
-
 /** Locks and atomic updates outlast a stall of about 10 s, and a failover can take 47 s. All voters need it. */
-export const LONG_LEASES: ClusterOptions = leases(true)
+const LONG_LEASES: ClusterOptions = { [EXTENDS_LEASES]: true } as object
 
-/** The profile's failure detector and leases, for a steady cluster in which a member must be declared dead. */
-export const DEFAULT_DETECTION: ClusterOptions = { failureDetector: {}, ...leases(false) }
+/** Gives {@link LONG_LEASES} to every member of this test file, including those of its child processes. */
+export function extendLeases(): void {
+  Reflect.set(globalThis, EXTENDS_LEASES, true)
+  const preload = `data:text/javascript,globalThis[Symbol.for('${EXTENDS_LEASES.description}')]=true`
+  process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --import=${preload}`
+}
+
+/** The profile's failure detector, for a steady cluster in which a member must be declared dead. */
+export const DEFAULT_DETECTION: ClusterOptions = { failureDetector: {} }
 
 const STEADY_OPTIONS: ClusterOptions = {
   ...LONG_LEASES,

@@ -316,8 +316,11 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   extendsLeases: boolean
 }
 
-/** @internal The key of an option for hearsay's own tests. With `true`, locks outlast long stalls of the process. */
-export const EXTENDS_LEASES: unique symbol = Symbol('extends leases')
+/**
+ * @internal A switch for hearsay's own tests, among a member's options or on `globalThis`. With `true`, locks outlast
+ * long stalls of the process.
+ */
+export const EXTENDS_LEASES: unique symbol = Symbol.for('hearsay.extendsLeases')
 
 function defaultName(): string {
   const host = hostname().replace(new RegExp(UNPRINTABLE.source, 'gu'), '').slice(0, 64) || 'member'
@@ -340,7 +343,7 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
     keys: checked.keys ?? [],
     lacksKeys: options !== undefined && 'keys' in options && options.keys === undefined,
     hasTildePath: options?.storage?.path.startsWith('~') === true,
-    extendsLeases: Reflect.get(options ?? {}, EXTENDS_LEASES) === true,
+    extendsLeases: [options ?? {}, globalThis].some((scope) => Reflect.get(scope, EXTENDS_LEASES) === true),
     profile: checked.profile ?? 'lan',
     codec: checked.codec ?? 'json',
     joinTimeoutMs: checked.joinTimeoutMs ?? 1_000,

@@ -389,31 +389,29 @@ mod tests {
 
     use super::*;
 
+    /// The kernel's own timer transmits corked bytes after 200 ms, less one tick of its clock.
+    const CORK_TIME_MIN: Duration = Duration::from_millis(190);
+
     #[tokio::test]
     async fn the_kernel_holds_corked_bytes_until_the_stream_is_uncorked_or_closed() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         for closes in [false, true] {
-            // The kernel's own timer transmits the byte if this thread stalls, so that case is repeated.
-            for attempt in 1.. {
-                let sender = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-                let (mut receiver, _) = listener.accept().unwrap();
-                tune_stream(&sender);
-                receiver.set_nonblocking(true).unwrap();
-                sender.writable().await.unwrap();
-                try_write(&sender, &[IoSlice::new(&[7])], Transmit::Later).unwrap();
-                if receiver.peek(&mut [0]).is_ok() {
-                    assert!(attempt < 100, "the write was not corked");
-                    continue;
-                }
-                if closes {
-                    drop(sender);
-                } else {
-                    sender.set_nodelay(true).unwrap();
-                }
-                receiver.set_nonblocking(false).unwrap();
-                receiver.read_exact(&mut [0]).unwrap();
-                break;
+            let sender = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (mut receiver, _) = listener.accept().unwrap();
+            tune_stream(&sender);
+            receiver.set_nonblocking(true).unwrap();
+            sender.writable().await.unwrap();
+            let written_at = std::time::Instant::now();
+            try_write(&sender, &[IoSlice::new(&[7])], Transmit::Later).unwrap();
+            let is_held = receiver.peek(&mut [0]).is_err();
+            assert!(is_held || written_at.elapsed() >= CORK_TIME_MIN, "the write was not corked");
+            if closes {
+                drop(sender);
+            } else {
+                sender.set_nodelay(true).unwrap();
             }
+            receiver.set_nonblocking(false).unwrap();
+            receiver.read_exact(&mut [0]).unwrap();
         }
     }
 }

@@ -108,7 +108,7 @@ impl Forming {
             let is_member = |seed| seeds.live_at(seed, roster).is_some();
             let refused_at = (!self.ports.is_empty()).then(|| self.ports.all_refused_at(is_member));
             let census = self.census(&cx.view);
-            self.bootstrap.record_search(cx.at(), &census, refused_at);
+            self.bootstrap.record_search(cx.at(), &census, refused_at, cx.view.config);
         }
         self.bootstrap.has_met()
     }

@@ -401,6 +401,8 @@ options! {
         pub locks: LocksConfig = LockTimes::lan().within(LocksConfig::lan()),
         /// How long an atomic update may hold the lock of its key without making progress (`U9`).
         pub update_stall_timeout: Duration = ms(2_000),
+        /// Maximum time after the join for which a member waits to learn whether its remaining seeds are running.
+        pub seed_discovery_timeout: Duration = ms(5_250),
         /// Limits on sizes and counts.
         pub limits: Limits = Limits::lan(),
         /// Bytes that the host adds to each datagram: 24 with encryption, otherwise 8 for a checksum.
@@ -440,7 +442,7 @@ impl Config {
         c
     }
 
-    /// Lets locks and atomic updates outlast a stall of the process, for tests on a busy machine. Renewals stay as
+    /// Lets locks, claims and atomic updates outlast a stall, for tests on a busy machine. Renewals stay as
     /// frequent, and failovers take longer. Peers are not told (`L32`), so all members of a cluster must do this.
     pub fn extend_leases(&mut self) {
         // A wait for both leases to expire then takes 47 s, which is within the minute that tests allow.
@@ -449,6 +451,7 @@ impl Config {
         self.locks.lease *= u64::from(FACTOR);
         self.locks.margin *= u64::from(FACTOR);
         self.update_stall_timeout *= FACTOR;
+        self.seed_discovery_timeout *= FACTOR;
     }
 
     /// The bandwidth limit for datagrams, in bytes per second.

@@ -14,8 +14,6 @@ use crate::shared::config::Config;
 use crate::shared::member::MemberId;
 pub use disks::DiskWait;
 
-/// Maximum time after the join for which a member waits to learn whether its remaining seeds are running.
-const SEED_DISCOVERY_TIMEOUT: Time = 5_250 * MS;
 /// A seed that has run for this long has been found by all running members. The margin covers clock skew.
 pub const ESTABLISHED_AGE: Time = 120_000 * MS;
 /// A new member waits for this many calls from running members. Some may be lost, or arrive before the
@@ -146,18 +144,18 @@ impl BootstrapPolicy {
     }
 
     /// Whether this member has probably found the members at all its seeds. This is a heuristic: it trusts
-    /// closed ports on other machines, and gives up after [`SEED_DISCOVERY_TIMEOUT`].
+    /// closed ports on other machines, and gives up after [`Config::seed_discovery_timeout`].
     pub fn has_met(&self) -> bool {
         self.has_met
     }
 
     /// Updates [`BootstrapPolicy::has_met`]. `refused_at` is the time since which all addresses without a
     /// member have had closed ports, or `None` if there is no such address.
-    pub fn record_search(&mut self, at: Time, census: &Census, refused_at: Option<Time>) {
+    pub fn record_search(&mut self, at: Time, census: &Census, refused_at: Option<Time>, config: &Config) {
         let has_joined = self.joined_at > 0;
         let has_checked = refused_at.is_none_or(|refused_at| has_joined && refused_at > self.joined_at);
         self.has_met |= has_checked && !census.has(SeedState::Unresolved)
-            || has_joined && at >= self.joined_at + SEED_DISCOVERY_TIMEOUT;
+            || has_joined && at >= self.joined_at + config.seed_discovery_timeout.as_micros() as Time;
     }
 
     /// Whether the waits before the first claim are over.

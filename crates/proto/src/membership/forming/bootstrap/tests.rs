@@ -32,9 +32,9 @@ fn a_majority_outlasts_its_seeds_but_not_a_longer_list() {
 fn a_failed_lookup_is_awaited_like_a_silent_seed() {
     for (state, refused_at) in [(Unresolved, None), (Silent, Some(0))] {
         let (mut policy, census) = (joined(), census(&[Live, state]));
-        policy.record_search(JOINED_AT + 5 * SECOND, &census, refused_at);
+        policy.record_search(JOINED_AT + 5 * SECOND, &census, refused_at, &Config::lan());
         assert!(!policy.has_met());
-        policy.record_search(JOINED_AT + 6 * SECOND, &census, refused_at);
+        policy.record_search(JOINED_AT + 6 * SECOND, &census, refused_at, &Config::lan());
         assert!(policy.has_met());
     }
 }
@@ -65,7 +65,7 @@ fn a_caller_extends_the_wait_until_it_is_admitted_or_falls_silent() {
 fn only_a_sole_seed_claims_without_waiting_for_calls() {
     for (states, is_immediate) in [(&[Own][..], true), (&[Own, Live, Live], false)] {
         let (mut policy, census) = (joined(), census(states));
-        policy.record_search(JOINED_AT, &census, None);
+        policy.record_search(JOINED_AT, &census, None, &Config::lan());
         policy.record_claim_waits(&census, false, true);
         assert!(!policy.may_claim());
         policy.record_claim_waits(&census, true, false);
