@@ -85,7 +85,7 @@ fn members_that_restart_together_stay_within_a_small_budget() {
     // the rate and the burst of the first seed, which must still compare its entries with them.
     let mut case = crate::histories::swarm::draw(32_002_766);
     // The acknowledgements of heartbeats are never delayed, so the busiest second depends on the world's seed. It
-    // has 1.15 to 1.35 times the limit.
+    // has 1.3 to 1.4 times the limit with about one seed in ten (`T14`).
     case.seed += 1;
     let mut world = case.play(None);
     world.run(Duration::from_secs(5));

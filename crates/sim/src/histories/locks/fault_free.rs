@@ -16,6 +16,8 @@ use crate::histories::limits::reports_high_latency;
 const MEET: Duration = Duration::from_secs(45);
 /// First of the keys that are used only once, so they are free.
 const FRESH: u128 = 1_000;
+/// With disks this slow, two leaves in a row can outlast the leases of other holders (`L16`).
+const SLOW_DISK: Duration = Duration::from_millis(300);
 
 /// Failures of availability, each with the host whose lock was late or lost.
 type Outages = Vec<(usize, String)>;
@@ -114,10 +116,14 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) -> Outages {
         c.run_for(between(rng, 0, 3_000));
     }
     c.run_for(Duration::from_secs(8));
-    let outages = c.lost[lost..]
+    let mut outages: Outages = c.lost[lost..]
         .iter()
         .map(|(at, host, _)| (*host, format!("host {host} lost a lock at {at:?}, as {left:?} left")))
         .collect();
+    if !outages.is_empty() && left.len() > 1 && c.disk_latency() >= SLOW_DISK {
+        c.figures.count("excused by two leaves with slow disks", 1);
+        outages.clear();
+    }
     for (host, request) in held {
         if c.runs(host) && !left.contains(&host) {
             c.release(host, request);
