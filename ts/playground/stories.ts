@@ -33,8 +33,12 @@ const hasEqualRoots = ({ fleet }: Experiment): boolean =>
   new Set(fleet.running.map(({ cluster }) => cluster.root())).size === 1
 
 /** Writes a key, and waits until the page has played its whole spread in slow motion. */
-async function showWrite({ act, until, pause }: Director): Promise<Experiment> {
-  await act({ type: 'write', member: 'm1', key: 'greeting', value: 'hello' })
+async function showWrite(
+  { act, until, pause }: Director,
+  key = 'greeting',
+  value = 'hello',
+): Promise<Experiment> {
+  await act({ type: 'write', member: 'm1', key, value })
   const writtenAt = performance.now()
   const experiment = await until(isFinished)
   const playMs = experiment.spread === undefined ? 0 : playMsOf(spreadSteps(experiment.spread.view))
@@ -45,9 +49,11 @@ async function showWrite({ act, until, pause }: Director): Promise<Experiment> {
 async function silenceUntilDead({ say, act, until, pause }: Director): Promise<void> {
   await act({ type: 'select', member: 'm3' })
   say('m3 is healthy, and its heartbeats keep phi low', 'detection')
-  await pause(3_000)
+  await pause(6_000)
   await act({ type: 'silence', member: 'm3' })
   say('m3 is silent. Waiting for its peers to notice')
+  await until(({ detection, fleet }) => detection.view('m3').views.alive < fleet.connected.length)
+  say('m3 is suspect, and must refute that in time')
   await until(({ detection, fleet }) => detection.view('m3').views.dead === fleet.connected.length)
 }
 
@@ -130,11 +136,13 @@ export const STORIES: readonly Story[] = [
     title: 'Split and heal',
     text: 'The network splits, and both sides accept writes. After the heal, two members descend their Merkle trees only where the digests differ, so they find 2 keys among 1,000 with a few datagrams.',
     panel: 'partition',
-    async play({ say, start, act, until, pause }) {
+    async play(director) {
+      const { say, start, act, until, pause } = director
       say('Starting 6 members with 1,000 sample keys')
       await start(6)
       await act({ type: 'fill' })
-      await act({ type: 'write', member: 'm1', key: 'color', value: 'green' })
+      say('m1 writes color = green')
+      await showWrite(director, 'color', 'green')
       await until((experiment) => hasEqualRoots(experiment) && isIdle(experiment))
       await act({ type: 'split' })
       say('Split. Waiting until each side has declared the other dead')
@@ -193,7 +201,7 @@ export const STORIES: readonly Story[] = [
   {
     id: 'growth',
     title: 'Grow',
-    text: 'The cluster doubles three times, and each wave of joins causes a burst of traffic. Above 8 members, each exchanges heartbeats with only a few peers, so its idle traffic stops growing.',
+    text: 'The cluster doubles three times. Each wave of joins causes a burst of traffic and new heartbeat partners, so old links are briefly overdue. Above 8 members, each has only a few partners, so its idle traffic stops growing.',
     panel: 'traffic',
     async play({ say, start, act, until }) {
       say('Starting 4 members')

@@ -64,6 +64,14 @@ function drawPhi(detection: Detection, fault: Mark | undefined, height: number):
   return root
 }
 
+function currentPhi({ phi, views, threshold }: Detection): string {
+  const measured = phi.at(-1)?.[1] ?? null
+  if (measured !== null) return measured.toFixed(1)
+  if (views.dead > 0) return '∞'
+  // Only live members are sampled.
+  return views.suspect > 0 ? `over ${threshold}` : '–'
+}
+
 export function drawDetection(detection: Detection): void {
   const { member, phi, marks, views, threshold, rises } = detection
   const unresolved = marks.slice(marks.findLastIndex(({ kind }) => kind === 'alive') + 1)
@@ -78,7 +86,6 @@ export function drawDetection(detection: Detection): void {
   const verdicts = Object.entries(views).flatMap(([status, n]) =>
     n === 0 ? [] : `${status === 'left' ? 'departed' : status} to ${n} of ${peers}`,
   )
-  const current = phi.at(-1)?.[1] ?? null
   fill(
     byId('panel-detection'),
     html(
@@ -88,7 +95,7 @@ export function drawDetection(detection: Detection): void {
       peers === 0 ? ' has no peer that could see it' : ` looks ${verdicts.join(', and ')} peers`,
     ),
     figures(
-      ['Phi now', current?.toFixed(1) ?? (views.dead > 0 ? '∞' : '–')],
+      ['Phi now', currentPhi(detection)],
       ['Threshold after', since(crossing?.[0])],
       ['Suspect after', after('suspect')],
       ['Dead after', after('dead')],
