@@ -158,7 +158,7 @@ export const STORIES: readonly Story[] = [
       }
       await pause(3_000)
       await act({ type: 'heal' })
-      say('Healed. Waiting for equal Merkle roots')
+      say('Healed. Members refute their deaths, and compare Merkle roots')
       const { walks } = await until(({ replicas }) => !replicas.isRepairing)
       if (walks.view === null) return
       say('The repair in slow motion, one datagram at a time', 'merkle')
