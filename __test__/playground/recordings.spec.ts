@@ -147,11 +147,19 @@ function lastRepair(...sessions: string[][]) {
   return walks.view
 }
 
-test('a walk continues when a member answers with a newer version than the offered or requested one', (t) => {
+test('a walk continues when a member answers an offer with a newer version', (t) => {
   const counterOffer = ['ab list', 'ba diff 1', 'ab ihave 2', 'ba want 2', 'ab record 2']
   // The last packet is gossip about the repaired key.
   t.like(lastRepair([...counterOffer, 'ba ihave 2']), { keys: [{ key: 'color', to: 'b' }], bytes: 50 })
-  t.like(lastRepair(['ab list', 'ba diff 1', 'ab want 1', 'ba record 2']), { keys: [{ to: 'a' }], bytes: 40 })
+})
+
+test('of concurrent repairs, the walk shows one that moved the key', (t) => {
+  const moves = ['cb list', 'bc diff 1', 'cb ihave 2', 'bc want 2', 'cb record 2']
+  const expected = { requester: 'c', keys: [{ to: 'b' }] }
+  const start = ['ab list', 'ba diff 1', 'ab want 1']
+  t.like(lastRepair([...start, 'ba record 1', ...moves, 'ab ihave 2']), expected)
+  // If gossip has replaced the requested version, the requester may get its own.
+  t.like(lastRepair([...start, 'ba record 2', ...moves]), expected)
 })
 
 test('a second repair of a key does not continue the first walk', (t) => {

@@ -27,9 +27,8 @@ export class Session {
   lastSentAt: number
   /** The kind of each request. A `diff` answers both kinds, but describes nodes only for a `walk`. */
   readonly #requests = new Map<number, 'walk' | 'list'>()
-  /** The records that a member has been offered, by member and ID. */
+  /** The records that a member has been offered, and those that it has requested, by member and ID. */
   readonly #offered = new Set<string>()
-  /** The open requests, by member and bucket, because the response can be a newer version. */
   readonly #requested = new Set<string>()
   /** The last ID that a member has received in any message, by member and bucket. */
   readonly #lastReceived = new Map<string, number>()
@@ -57,7 +56,7 @@ export class Session {
     return messages.some(({ kind, ids = [] }) =>
       ids.some((id) => {
         if (kind === 'want') return this.#offered.has(`${from} ${id}`)
-        if (kind === 'record') return this.#requested.has(memberBucket(to, id))
+        if (kind === 'record') return this.#requested.has(`${to} ${id}`)
         // A member that receives the ID of an outdated version offers its own.
         const received = this.#lastReceived.get(memberBucket(from, id))
         return kind === 'ihave' && received !== undefined && received !== id
@@ -157,7 +156,7 @@ export class Session {
   }
 
   #addRequest(id: number, row: WalkPacket): void {
-    this.#requested.add(memberBucket(row.from, id))
+    this.#requested.add(`${row.from} ${id}`)
     row.requested++
   }
 
@@ -166,7 +165,7 @@ export class Session {
     const { level, index } = this.#deepestNode(bucket, bucket)
     const moved = { key, level, index, to: row.to, step }
     row.records++
-    this.#requested.delete(memberBucket(row.to, id))
+    this.#requested.delete(`${row.to} ${id}`)
     this.#sent.set(bucket, { id, moved })
     // A record that was lost is sent again.
     this.view.keys = [...this.view.keys.filter((earlier) => earlier.key !== key), moved]

@@ -11,12 +11,15 @@ const SESSION_GAP_MS = 1_000
 export class WalkTracker {
   /** The newest comes first. */
   readonly #sessions: Session[] = []
-  #shown: Session | undefined
+  /** The sessions that can be shown, in the order in which they sent their first key. */
+  #candidates: Session[] = []
   #awaitsNext = true
 
   /** The first session that sent a key, since the last call of `awaitNext` that was followed by one. */
   get view(): Walk | null {
-    return this.#shown?.view ?? null
+    // The only key of a session can turn out to be outdated.
+    const shown = this.#candidates.find(({ view }) => view.keys.length > 0) ?? this.#candidates[0]
+    return shown?.view ?? null
   }
 
   /** Lets the next session that sends a key replace the one that is shown. */
@@ -25,7 +28,7 @@ export class WalkTracker {
   }
 
   forget(): void {
-    this.#shown = undefined
+    this.#candidates = []
     this.awaitNext()
   }
 
@@ -42,13 +45,10 @@ export class WalkTracker {
   }
 
   #considerShowing(session: Session): void {
-    if (session === this.#shown || session.view.keys.length === 0) return
-    // The only key of the shown session can turn out to be outdated.
-    const isShownEmpty = this.#shown?.view.keys.length === 0
-    if (this.#awaitsNext || isShownEmpty) {
-      this.#shown = session
-      this.#awaitsNext = false
-    }
+    if (session.view.keys.length === 0 || this.#candidates.includes(session)) return
+    if (this.#awaitsNext) this.#candidates = []
+    this.#awaitsNext = false
+    if (this.#candidates.length < SESSIONS_MAX) this.#candidates.push(session)
   }
 
   /** The session that a packet belongs to. A request that continues no session starts one. */

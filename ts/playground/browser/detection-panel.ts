@@ -64,12 +64,12 @@ function drawPhi(detection: Detection, fault: Mark | undefined, height: number):
   return root
 }
 
-function currentPhi({ phi, views, threshold }: Detection): string {
+function currentPhi({ phi, views, threshold }: Detection, hasCrossed: boolean): string {
   const measured = phi.at(-1)?.[1] ?? null
   if (measured !== null) return measured.toFixed(1)
   if (views.dead > 0) return '∞'
-  // Only live members are sampled.
-  return views.suspect > 0 ? `over ${threshold}` : '–'
+  // Suspects are not sampled, and a killed member becomes one without a high phi.
+  return views.suspect > 0 && hasCrossed ? `over ${threshold}` : '–'
 }
 
 export function drawDetection(detection: Detection): void {
@@ -95,7 +95,7 @@ export function drawDetection(detection: Detection): void {
       peers === 0 ? ' has no peer that could see it' : ` looks ${verdicts.join(', and ')} peers`,
     ),
     figures(
-      ['Phi now', currentPhi(detection)],
+      ['Phi now', currentPhi(detection, crossing !== undefined)],
       ['Threshold after', since(crossing?.[0])],
       ['Suspect after', after('suspect')],
       ['Dead after', after('dead')],
