@@ -3,7 +3,7 @@ import test from 'ava'
 import { Cluster, type Held } from '../../ts/index.js'
 import { faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
-import { extendLeases } from '../support/steady.js'
+import { extendLeases, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { untilAllVote } from '../support/voters.js'
 
@@ -132,7 +132,7 @@ test.serial(
   'a lock that expires while the event loop is blocked is logged once, even if it is released first',
   async (t) => {
     const { lines, logger } = logged()
-    await using a = await Cluster.start({ name: 'a', logger, locks: { blockedMaxMs: 1_000 } })
+    await using a = await Cluster.start({ name: 'a', logger, locks: { blockedMaxMs: OUTLASTS_STALL_MS } })
     const held = await a.lock('key')
     const blocker = new Int32Array(new SharedArrayBuffer(4))
     while (held.valid) Atomics.wait(blocker, 0, 0, 50)
