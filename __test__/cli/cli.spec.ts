@@ -14,6 +14,7 @@ import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, OUTLASTS_STALL_MS, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
+/** Concurrent tests count its members, so a test that adds or removes one starts its own cluster. */
 let cluster: TestCluster
 let http: string
 const directory = mkdtempSync(join(tmpdir(), 'hearsay-cli-'))
@@ -220,10 +221,16 @@ test('event, query and ring reach the cluster and print their results', async (t
 })
 
 test('an agent prints its URL first, joins, appears in monitor and watch, and leaves on SIGTERM', async (t) => {
-  const seed = cluster.clusters[1]?.self.address ?? ''
-  const watching = start(['watch', 'members'], { HEARSAY_HTTP: http })
-  const monitoring = start(['monitor', '--json'], { HEARSAY_HTTP: http })
+  await using tc = await createSteadyCluster(3, (i) => ({ name: `api-${i}` }))
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const seed = b.self.address
+  const { url } = await a.listen({ port: 0 })
+  const watching = start(['watch', 'members'], { HEARSAY_HTTP: url })
+  const monitoring = start(['monitor', '--json'], { HEARSAY_HTTP: url })
   await watching.printed(/api-2/)
+  // The monitor prints nothing when it connects, so only an event shows that it is listening.
+  const updates = setInterval(() => b.updateTags({ at: String(Date.now()) }), 50)
+  await monitoring.printed(/memberUpdated/).finally(() => clearInterval(updates))
   const args = ['agent', '--name', 'ops-1', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', '--join', seed]
   const agent = start([...args, '--tag', 'role=ops', '--profile', 'local'], { HEARSAY_TOKEN: 'secret' })
   const first = (await agent.printed(/\n/)).split('\n')[0] ?? ''
