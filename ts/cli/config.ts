@@ -24,15 +24,22 @@ export const CONFIG_OPTIONS: Readonly<Record<string, OptionSpec>> = {
 const isUnset = (value: unknown): boolean =>
   value === undefined || value === null || (Array.isArray(value) && value.length === 0)
 
+/**
+ * Combines a group with an earlier value of the same option that is not a group. Throws a `UsageError` if the group
+ * would hide an invalid value.
+ */
+function resolveTypeConflict(name: string, before: unknown, group: Options): unknown {
+  // `gossip.rumor` is the only option that is either a word or a group.
+  if (name === 'rumor') return group
+  // An empty group sets nothing, so `Cluster.start` can report the invalid value.
+  if (Object.keys(group).length === 0) return before
+  throw new UsageError(`${name} is given both as an object and as another value`)
+}
+
 /** Combines two values of one option. Groups are merged, and any other new value replaces the earlier one. */
 function mergeValues(name: string, before: unknown, value: unknown): unknown {
   if (!isGroup(value) || isUnset(before)) return value
-  if (isGroup(before)) return mergeOptions(before, value)
-  // `gossip.rumor` is the only option that is either a word or a group.
-  if (name === 'rumor') return value
-  // Keep the wrong value, so that `Cluster.start` explains it.
-  if (Object.keys(value).length === 0) return before
-  throw new UsageError(`${name} is given both as an object and as another value`)
+  return isGroup(before) ? mergeOptions(before, value) : resolveTypeConflict(name, before, value)
 }
 
 /** Merges groups of options field by field. Fields of `over` win, unless they are undefined. */

@@ -105,20 +105,27 @@ export class Experiment {
     this.replicas.sample(this.fleet, at)
   }
 
-  /** Reads the members' packets, and what changes as quickly. Call it before each write or fault too. */
-  listen(): void {
-    const [{ fleet }, spread, at] = [this, this.#spread, monotonicEpochMs()]
+  /**
+   * Drains the taps, and samples phi and the latest write. That write enters the comparison once it has finished.
+   * Call it before each write or fault too.
+   */
+  poll(): void {
+    const at = monotonicEpochMs()
+    this.#dispatchPackets(at)
+    this.heartbeats.sample(this.fleet, at)
+    this.#spread?.sample(at)
+    if (this.#isComparable && this.#spread?.view.isFinished) this.#comparison.add(this.#spread.view)
+  }
+
+  #dispatchPackets(at: number): void {
     const missedBefore = this.wiretap.missed
-    for (const event of this.wiretap.poll(fleet, at, this.#settings.delayMs)) {
-      spread?.observe(event)
+    for (const event of this.wiretap.poll(this.fleet, at, this.#settings.delayMs)) {
+      this.#spread?.observe(event)
       this.walks.observe(event)
       this.heartbeats.observe(event)
       this.replicas.countPacket(event)
     }
     if (this.wiretap.missed > missedBefore) this.#isComparable = false
-    this.heartbeats.sample(fleet, at)
-    spread?.sample(at)
-    if (this.#isComparable && spread?.view.isFinished) this.#comparison.add(spread.view)
   }
 
   /** Writes a key on a member, or deletes it if `value` is null. */

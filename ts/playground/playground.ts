@@ -11,7 +11,7 @@ import { type Director, STORIES } from './stories.js'
 /** How often the members are sampled. */
 export const SAMPLE_INTERVAL_MS = 200
 /** How often their taps are drained, and how often jitter changes their delays. */
-const LISTEN_INTERVAL_MS = 50
+const POLL_INTERVAL_MS = 50
 /** Maximum actions that wait for earlier ones. Further actions are rejected. */
 const QUEUED_ACTIONS_MAX = 16
 /** A restart waits at most this long for the gossip of its joins to stop. */
@@ -41,8 +41,8 @@ export class Playground {
     this.#comparison = comparison
     this.#timers = [
       setInterval(() => this.#experiment.sample(), SAMPLE_INTERVAL_MS),
-      setInterval(() => this.#experiment.listen(), LISTEN_INTERVAL_MS),
-      setInterval(() => this.#experiment.fleet.varyDelays(), LISTEN_INTERVAL_MS),
+      setInterval(() => this.#experiment.poll(), POLL_INTERVAL_MS),
+      setInterval(() => this.#experiment.fleet.varyDelays(), POLL_INTERVAL_MS),
     ]
   }
 
@@ -110,7 +110,7 @@ export class Playground {
 
   async #perform(action: Action): Promise<void> {
     const experiment = this.#experiment
-    experiment.listen()
+    experiment.poll()
     switch (action.type) {
       case 'select':
         this.#selected = experiment.fleet.node(action.member).name

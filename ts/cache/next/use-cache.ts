@@ -15,7 +15,7 @@ import { finiteSeconds } from './seconds.js'
 
 const SECOND_MS = 1_000
 /** Maximum TTL of tags and entries: 30 days. */
-const TTL_MAX_MS = 30 * 86_400 * SECOND_MS
+const CACHE_TTL_MAX_MS = 30 * 86_400 * SECOND_MS
 /** Topic on which an instance requests the current time of another instance. */
 const CLOCK_TOPIC = 'clock'
 /** How long a revalidation waits for the clocks of other instances. */
@@ -219,7 +219,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
         return { ...entry, body: Buffer.concat(pieces).toString('latin1') }
       }
       const keep = async (stored: StoredEntry): Promise<void> => {
-        const ttlMs = Math.ceil(Math.min(stored.expire * SECOND_MS, TTL_MAX_MS))
+        const ttlMs = Math.ceil(Math.min(stored.expire * SECOND_MS, CACHE_TTL_MAX_MS))
         await (await parts())?.pages.set(nameOf(key), stored, { ttlMs })
       }
       // Next.js reports rendering errors itself.
@@ -269,7 +269,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
           const { state } = held.tags
           const name = nameOf(tag)
           const next: Tag = { ...held.inbound.get(name, isTag), ...time }
-          const { version } = state.set(name, next, { ttlMs: TTL_MAX_MS })
+          const { version } = state.set(name, next, { ttlMs: CACHE_TTL_MAX_MS })
           return spreadToAll(held.cluster, state, name, version)
         })
         updating.delete(tags)

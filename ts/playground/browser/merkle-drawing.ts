@@ -16,6 +16,9 @@ const GROUP_GAP = 14
 /** The rows in which the names of keys alternate between the trees. */
 const LABEL_ROWS = [-24, 0, 24] as const
 const LABEL_LENGTH_MAX = 14
+const LABEL = { height: 20, padding: 7 }
+/** `offsetShare` is the distance from the middle of the leaf, as a share of its width. */
+const ARROW = { gap: 3, barbLength: 7, barbWidth: 4, offsetShare: 1 / 6 }
 const CHARACTER_WIDTH = 7.6
 
 type Side = 'requester' | 'responder'
@@ -120,36 +123,66 @@ function labelOf(keys: Walk['keys']): string {
     : first.key
 }
 
+/** The keys of one leaf that are sent to one side, in the whole session. */
+interface Transfer {
+  box: Box
+  to: Side
+  keys: Walk['keys']
+}
+
+function transfersOf(walk: Walk, boxes: Map<TreeNode, Box>): Transfer[] {
+  const transfers: Transfer[] = []
+  for (const box of boxes.values()) {
+    const { level, index } = box.node
+    const ofLeaf = walk.keys.filter((key) => key.level === level && key.index === index)
+    for (const to of ['requester', 'responder'] as const) {
+      const keys = ofLeaf.filter((key) => key.to === walk[to])
+      if (keys.length > 0) transfers.push({ box, to, keys })
+    }
+  }
+  return transfers
+}
+
+/** The two directions run side by side. */
+function arrowX({ box, to }: Transfer): number {
+  const offset = box.width * ARROW.offsetShare
+  return to === 'requester' ? middleOf(box) - offset : middleOf(box) + offset
+}
+
+function drawArrow(transfer: Transfer): SVGElement {
+  const { box, to } = transfer
+  const x = arrowX(transfer)
+  const distance = topOf(box) + heightOf(box) + ARROW.gap
+  const tip = yOf(to, distance)
+  const barb = yOf(to, distance + ARROW.barbLength)
+  const shaft = `M${x},${HEIGHT - tip}V${tip}`
+  const head = `M${x - ARROW.barbWidth},${barb}L${x},${tip}L${x + ARROW.barbWidth},${barb}`
+  return svg('path', { d: shaft + head })
+}
+
+/** Draws text in a pill around a point, and moves it sideways as far as it must to fit in `width`. */
+function drawLabel(text: string, x: number, y: number, width: number): SVGElement[] {
+  const half = (text.length * CHARACTER_WIDTH) / 2 + LABEL.padding
+  const center = Math.min(Math.max(x, half), width - half)
+  const radius = LABEL.height / 2
+  return [
+    svg('rect', { x: center - half, y: y - radius, width: 2 * half, height: LABEL.height, rx: radius }),
+    svg('text', { x: center, y }, text),
+  ]
+}
+
 /** An arrow between the two trees for each leaf and direction in which keys have been sent. */
 function drawTransfers(walk: Walk, boxes: Map<TreeNode, Box>, step: number, width: number): SVGElement[] {
-  const transfers = [...boxes.values()].flatMap((box) =>
-    (['requester', 'responder'] as const).flatMap((side) => {
-      const { level, index } = box.node
-      const keys = walk.keys.filter(
-        (key) => key.level === level && key.index === index && key.to === walk[side],
-      )
-      return keys.length === 0 ? [] : { box, side, keys }
-    }),
-  )
+  const transfers = transfersOf(walk, boxes)
   // Many arrows leave no room for names.
   const isLabelled = transfers.length <= 2 * LABEL_ROWS.length
-  return transfers.flatMap(({ box, side, keys }, at) => {
-    const sent = keys.filter((key) => key.step <= step)
+  const rows = transfers.length === 1 ? [0] : LABEL_ROWS
+  return transfers.flatMap((transfer, at) => {
+    const sent = transfer.keys.filter((key) => key.step <= step)
     if (sent.length === 0) return []
-    const x = middleOf(box) + ((side === 'requester' ? -1 : 1) * box.width) / 6
-    const distance = topOf(box) + heightOf(box) + 3
-    const [tip, tail] = [yOf(side, distance), HEIGHT - yOf(side, distance)]
-    const barb = yOf(side, distance + 7)
-    const arrow = svg('path', { d: `M${x},${tail}V${tip}M${x - 4},${barb}L${x},${tip}L${x + 4},${barb}` })
-    const text = labelOf(sent)
-    const half = (text.length * CHARACTER_WIDTH) / 2 + 7
-    const center = Math.min(Math.max(x, half), width - half)
-    const y = HEIGHT / 2 + (transfers.length === 1 ? 0 : (LABEL_ROWS[at % LABEL_ROWS.length] ?? 0))
-    const label = [
-      svg('rect', { x: center - half, y: y - 10, width: 2 * half, height: 20, rx: 10 }),
-      svg('text', { x: center, y }, text),
-    ]
-    return svg('g', { class: 'transfer' }, arrow, ...(isLabelled ? label : []))
+    const y = HEIGHT / 2 + (rows[at % rows.length] ?? 0)
+    const label = isLabelled ? drawLabel(labelOf(sent), arrowX(transfer), y, width) : []
+    return svg('g', { class: 'transfer' }, drawArrow(transfer), ...label)
   })
 }
 

@@ -11,12 +11,16 @@ const INVITATION =
 /** What is on the page, which changes far less often than the stage. */
 let drawn: { walk: Walk | null; position: number; width: number } | undefined
 
+/** Names the keys that a packet has repaired, and counts its other records. */
 function describeRecords(walk: Walk, { records }: WalkPacket, step: number): string {
-  const newer = walk.keys.filter((key) => key.step === step).map(({ key }) => `the key “${key}”`)
-  const named = newer.length > KEYS_NAMED_MAX ? [count(newer.length, 'key')] : newer
-  const outdated =
-    records > newer.length ? [count(records - newer.length, 'outdated or repeated version')] : []
-  return `sends ${[...named, ...outdated].join(', ')}`
+  const repaired = walk.keys.filter((key) => key.step === step)
+  const parts =
+    repaired.length > KEYS_NAMED_MAX
+      ? [count(repaired.length, 'key')]
+      : repaired.map(({ key }) => `the key “${key}”`)
+  const redundant = records - repaired.length
+  if (redundant > 0) parts.push(count(redundant, 'outdated or repeated version'))
+  return `sends ${parts.join(', ')}`
 }
 
 function describe(walk: Walk, packet: WalkPacket, step: number): string {

@@ -46,30 +46,44 @@ export const EMPTY_SCENE: Scene = {
   narration: 'Write a key to record its messages.',
 }
 
-export function spreadScene(spread: Spread, player: Player): Scene {
-  const { shownMs: atMs, step, isAtEnd } = player
+function holdingsAt({ receipts }: Spread, atMs: number): Map<string, Holding> {
   const holdings = new Map<string, Holding>()
-  for (const { member, from, way, atMs: receivedMs, coldMs } of spread.receipts) {
+  for (const { member, from, way, atMs: receivedMs, coldMs } of receipts) {
     if (receivedMs <= atMs) holdings.set(member, { from, way, isHot: coldMs === null || atMs < coldMs })
   }
+  return holdings
+}
+
+function describeMoment(spread: Spread, { shownMs, step, isAtEnd }: Player, isEverywhere: boolean): string {
+  if (step === undefined) return 'Start'
+  if (isAtEnd && isEverywhere) return 'End'
+  return hasRounds(spread.settings) ? `Round ${step.number}` : `After ${duration(shownMs)}`
+}
+
+function describeReach(spread: Spread, reached: number, hot: number, hasMissed: boolean): string {
+  const reach = `${reached} of ${count(spread.members, 'member')} ${reached === 1 ? 'has' : 'have'} the write`
+  if (hasMissed) return `${reach}, and the rumor is cold`
+  return hot > 0 ? `${reach}, ${hot} hot` : reach
+}
+
+export function spreadScene(spread: Spread, player: Player): Scene {
+  const atMs = player.shownMs
+  const holdings = holdingsAt(spread, atMs)
   const flights = spread.flights.filter(({ sentMs }) => sentMs <= atMs)
   const hot = [...holdings.values()].filter(({ isHot }) => isHot).length
   const lacking = spread.members - holdings.size
   const isGossiping = hot > 0 || flights.some(({ role, dueMs }) => role === 'pushed' && dueMs > atMs)
   const hasMissed = hasRounds(spread.settings) && !isGossiping && lacking > 0
-  const when = hasRounds(spread.settings) ? `Round ${step?.number ?? 0}` : `After ${duration(atMs)}`
-  const reach = `${holdings.size} of ${count(spread.members, 'member')} ${holdings.size === 1 ? 'has' : 'have'} the write`
-  const heat = hasMissed ? ', and the rumor is cold' : hot > 0 ? `, ${hot} hot` : ''
-  const moment = step === undefined ? 'Start' : isAtEnd && lacking === 0 ? 'End' : when
+  const moment = describeMoment(spread, player, lacking === 0)
   return {
     atMs,
     flights,
     lingerMs: stepMsOf(spread),
     holdings,
-    isPresent: isAtEnd,
+    isPresent: player.isAtEnd,
     hasMissed,
     captions: new Map([[spread.writer, 'writer']]),
-    narration: `${moment}: ${reach}${heat}.`,
+    narration: `${moment}: ${describeReach(spread, holdings.size, hot, hasMissed)}.`,
   }
 }
 

@@ -71,7 +71,8 @@ impl Locks {
     /// Announces a withheld term, if it is on disk now.
     pub(super) fn release_saved_term(&mut self) {
         let saved = self.saved_votes.changes_saved;
-        if self.saved_votes.withheld_until.take_if(|change| *change <= saved).is_some() {
+        if self.saved_votes.withheld_until.is_some_and(|change| change <= saved) {
+            self.saved_votes.withheld_until = None;
             self.announce_term();
         }
     }

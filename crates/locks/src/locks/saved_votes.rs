@@ -111,7 +111,9 @@ impl Locks {
     /// Restores a vote from the storage directory. The process that cast the vote must have exited, because
     /// this process now has its directory. Votes may be restored in any order.
     pub fn restore_vote(&mut self, mut saved: SavedVote) {
-        saved.terms.take_if(|_| self.config.experiment_disables(LockRule::SavedTerms));
+        if self.config.experiment_disables(LockRule::SavedTerms) {
+            saved.terms = None;
+        }
         if saved.vote.id != self.id {
             self.saved_votes.add(saved);
         }

@@ -8,7 +8,7 @@ use crate::replication::sync::members::MemberIndex;
 use crate::replication::sync::{Arrived, Divergence, Found, MergeOutcome};
 use crate::shared::budget::Class;
 use crate::shared::entry::{Entry, Version};
-use crate::shared::member::{Claim, HAS_STORAGE, Liveness, Member, MemberId};
+use crate::shared::member::{Claim, Liveness, Member, MemberId};
 use crate::shared::output::{Change, ChangeKind, Event};
 use crate::shared::record::{Record, RumorId, Tree};
 use crate::shared::replica::{Replica, Replicas};
@@ -176,7 +176,7 @@ impl Gossip {
                 (true, true)
             }
             Merged::Replaced { old, was } => {
-                if record.profile.revision & HAS_STORAGE != 0 {
+                if record.profile.has_storage() {
                     self.staleness.handle_restart(*old, was.is_live(), id);
                 }
                 self.remove_member_state(now, *old);

@@ -139,6 +139,11 @@ impl Profile {
     pub fn is_forwarded(&self) -> bool {
         self.revision & IS_FORWARDED != 0
     }
+
+    /// Whether the member has a storage directory.
+    pub fn has_storage(&self) -> bool {
+        self.revision & HAS_STORAGE != 0
+    }
 }
 
 /// A member record: the profile, and the liveness with its incarnation. The two parts are merged

@@ -17,8 +17,14 @@ pub struct Stops {
 }
 
 impl Stops {
-    /// Call it before and after time passes.
+    /// Records the starts, leaves and exits since the last call. Call it before and after time passes.
     pub fn record(&mut self, world: &World) {
+        self.record_exits(world);
+        self.record_running(world);
+        self.spread_witnesses(world);
+    }
+
+    fn record_exits(&mut self, world: &World) {
         let has_exited =
             |(id, host): &(MemberId, usize)| world.gossip(*host).is_none_or(|gossip| gossip.id() != *id);
         let exited = Vec::from_iter(self.running.iter().map(|(id, host)| (*id, *host)).filter(has_exited));
@@ -26,12 +32,19 @@ impl Stops {
             self.running.remove(&id);
             self.witnesses.insert(id, BTreeSet::from([host]));
         }
+    }
+
+    fn record_running(&mut self, world: &World) {
         for (host, gossip) in world.members() {
             self.running.insert(gossip.id(), host);
             if gossip.has_left() {
                 self.left.insert(gossip.id());
             }
         }
+    }
+
+    /// A host can know of an exit once it is connected to a host that can.
+    fn spread_witnesses(&mut self, world: &World) {
         if world.network.is_whole() {
             self.witnesses.clear();
         }

@@ -17,6 +17,8 @@ const STYLES: [(Mode, Callers); 3] =
     [(Mode::PushPull, Callers::PushPull), (Mode::PullOnly, Callers::Pull), (Mode::Push, Callers::Push)];
 const SIZES: [usize; 2] = [16, 256];
 const WRITES: usize = 100;
+/// How far the measured rounds may be from the published ones, as a fraction.
+const TOLERANCE: f64 = 0.1;
 /// Several writes spread at a time, which keeps the tests short.
 const ROUNDS_BETWEEN_WRITES: usize = 2;
 /// The papers' rumors never grow cold. These stay hot for longer than any write needs.
@@ -71,7 +73,10 @@ fn each_style_needs_the_published_rounds_and_push_pull_the_fewest() {
         let figures = format!("{members} members: measured {measured:.2?}, published {published:.2?}");
         println!("{figures}");
         assert!(measured.is_sorted_by(|faster, slower| faster < slower), "{figures}");
-        assert!((0..STYLES.len()).all(|at| (measured[at] / published[at] - 1.0).abs() <= 0.1), "{figures}");
+        assert!(
+            (0..STYLES.len()).all(|at| (measured[at] / published[at] - 1.0).abs() <= TOLERANCE),
+            "{figures}"
+        );
     }
 }
 

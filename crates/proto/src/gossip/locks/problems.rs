@@ -7,7 +7,7 @@ use hearsay_locks::VoterState;
 use hearsay_locks::types::Presence;
 
 use crate::gossip::Gossip;
-use crate::shared::member::{HAS_STORAGE, MemberId};
+use crate::shared::member::MemberId;
 use crate::shared::wire::ProcessRecord;
 use crate::time::Now;
 
@@ -246,14 +246,16 @@ impl Gossip {
         })
     }
 
-    /// The names of the live voters without storage, if this member has it. No directory can prove their exits, so
-    /// locks may need an operator after a crash of all members (`L31`, `L33`).
+    /// The names of the live voters without storage; empty if this member has none either. No directory can prove
+    /// their exits, so locks may need an operator after a crash of all members (`L31`, `L33`).
     pub fn voters_without_storage(&self) -> Vec<Arc<str>> {
-        let Some(term) = self.locks_term().filter(|_| self.persistence.is_on()) else { return Vec::new() };
+        if !self.persistence.is_on() {
+            return Vec::new();
+        }
+        let Some(term) = self.locks_term() else { return Vec::new() };
         let live = term.voters.iter().filter(|id| self.roster.is_live(**id));
-        let diskless =
-            live.filter_map(|id| self.roster.profile(*id)).filter(|p| p.revision & HAS_STORAGE == 0);
-        let mut names = Vec::from_iter(diskless.map(|profile| profile.name.clone()));
+        let diskless = live.filter_map(|id| self.roster.profile(*id)).filter(|voter| !voter.has_storage());
+        let mut names = Vec::from_iter(diskless.map(|voter| voter.name.clone()));
         names.sort();
         names
     }

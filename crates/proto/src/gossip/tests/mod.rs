@@ -388,8 +388,8 @@ fn left_member_is_revived_by_a_newer_incarnation_but_not_by_a_late_verdict() {
     let claim =
         |incarnation, liveness| Message::Claims(vec![Claim::plain(c, Incarnation(incarnation), liveness)]);
     world.inject(0, world.id(1), address(1), &[claim(1, Liveness::Left)]);
-    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Alive, false));
-    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Dead, false));
+    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Alive, claims::Verdict::Local));
+    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Dead, claims::Verdict::Local));
     assert_eq!(world.liveness(0, "c"), Some(Liveness::Left));
     world.inject(0, world.id(1), address(1), &[claim(2, Liveness::Left)]);
     world.inject(0, world.id(1), address(1), &[claim(3, Liveness::Alive)]);

@@ -110,7 +110,7 @@ impl Detector {
     }
 
     /// Stops treating a death of `id` as local, so that only `id` itself can refute it.
-    pub fn forget_local_death(&mut self, id: MemberId) {
+    pub fn require_refutation(&mut self, id: MemberId) {
         self.isolation.dead.remove(&id);
     }
 

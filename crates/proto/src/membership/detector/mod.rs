@@ -435,7 +435,7 @@ impl Detector {
             if self.probes.incarnation(id).is_some_and(|at| at < incarnation) {
                 self.end_probe(mono, id);
             }
-            self.forget_local_death(id);
+            self.require_refutation(id);
             // A newcomer that has refuted its accusation runs, whatever its port does.
             if roster.is_alive(id) && self.is_refusing_newcomer(id) {
                 self.newcomers.forget(id);
@@ -454,7 +454,7 @@ impl Detector {
             self.links.remove(&id);
             self.survivor.forget(id);
             if live.is_none_or(|(_, liveness)| liveness == Liveness::Left) {
-                self.forget_local_death(id);
+                self.require_refutation(id);
             }
             if live.is_none() {
                 self.isolation.record_forgotten(id);

@@ -186,7 +186,9 @@ impl Forming {
         } else if voter.counts_as_exited {
             cx.locks.presume_exit(cx.at(), id, cx.at());
         }
-        if let Some(record) = voter.record.as_ref().filter(|_| !cx.view.is_known(id)) {
+        if let Some(record) = &voter.record
+            && !cx.view.is_known(id)
+        {
             self.with_exits(cx, |exits, _| exits.handle_reported(id, record));
         }
     }

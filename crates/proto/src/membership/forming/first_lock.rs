@@ -228,7 +228,7 @@ impl Forming {
             missing_voters_heard_at: self.missing_voters_heard_at(&view, cx.locks),
             vacancy,
             joining_members,
-            resumption: self.check_resumption(cx),
+            resumption: self.refresh_resumption(cx),
         }
     }
 

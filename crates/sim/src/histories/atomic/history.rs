@@ -91,11 +91,15 @@ impl History {
         self.users.world.hosts[host].clock_offset_ms = offset as i64;
     }
 
-    /// The operator's only command.
+    /// Runs `hearsay bootstrap-locks` on one host, once the members have joined. An update then creates the group.
     fn bootstrap(&mut self) {
-        self.users.run_for(Duration::from_secs(5));
-        permit_bootstrap(&mut self.users.world, 0);
-        if !self.users.update(0, 0, Duration::from_secs(30)) {
+        const JOIN_TIME: Duration = Duration::from_secs(5);
+        const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
+        let (host, key) = (0, 0);
+        self.users.run_for(JOIN_TIME);
+        permit_bootstrap(&mut self.users.world, host);
+        let has_resolved = self.users.update(host, key, BOOTSTRAP_TIMEOUT);
+        if !has_resolved {
             self.users.failure.get_or_insert_with(|| "the operator's bootstrap failed".to_owned());
         }
     }

@@ -25,7 +25,7 @@ use hearsay_locks::types::Term;
 
 use self::saved::{FORMER_IDS_KEPT, Saved};
 use self::wait::Wait;
-use crate::shared::member::{HAS_STORAGE, MemberId};
+use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::shared::saved_rows::{VoterList, Write};
 use crate::shared::wire::{GIVEN_UP_MAX, SURVIVORS_MAX, SavedVoter, SavedVoters, Survivors};
@@ -347,5 +347,5 @@ impl ColdStart {
 }
 
 pub fn has_storage(id: MemberId, roster: &Roster) -> bool {
-    roster.profile(id).is_some_and(|profile| profile.revision & HAS_STORAGE != 0)
+    roster.profile(id).is_some_and(|profile| profile.has_storage())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::wait::{ENTRY_MATCH_TIMEOUT, MERGE_HOLD};
 use super::*;
-use crate::shared::member::{Generation, Incarnation, Liveness, Member, Profile, Tags};
+use crate::shared::member::{Generation, HAS_STORAGE, Incarnation, Liveness, Member, Profile, Tags};
 use crate::shared::record::RecordHasher;
 use crate::shared::saved_rows::{Own, RowKey};
 use crate::time::{Stamp, Wall};

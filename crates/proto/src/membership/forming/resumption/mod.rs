@@ -27,6 +27,18 @@ pub(super) struct LastVoters {
     quiet_polls: u32,
 }
 
+/// Why a member sends its table.
+#[derive(Clone, Copy)]
+pub(super) enum Report {
+    /// The receiver should reply with its own table.
+    Poll,
+    Reply,
+    /// Answers the bootstrap request that the receiver sent at `asked`.
+    BootstrapReply {
+        asked: Time,
+    },
+}
+
 /// See [`LastVoter`].
 #[derive(Clone, Copy, Default)]
 struct Entry {
@@ -124,7 +136,12 @@ impl LastVoters {
         }
     }
 
-    fn report(&self, is_request: bool, asked: Time) -> Directories {
+    fn report(&self, kind: Report) -> Directories {
+        let (is_request, asked) = match kind {
+            Report::Poll => (true, 0),
+            Report::Reply => (false, 0),
+            Report::BootstrapReply { asked } => (false, asked),
+        };
         let voter = |(&id, entry): (&MemberId, &Entry)| {
             let Entry { needed_until, is_given_up, holder, .. } = *entry;
             LastVoter { is_given_up, id, needed_until, holder }

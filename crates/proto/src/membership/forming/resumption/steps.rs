@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use hearsay_base::Backoff;
-use hearsay_locks::types::{LockRule, Time};
+use hearsay_locks::types::LockRule;
 use hearsay_locks::{Locks, Resumption};
 
+use super::Report;
 use crate::membership::forming::{Action, Context, Forming, View};
 use crate::shared::member::MemberId;
 use crate::shared::output::SeedCheck;
@@ -62,8 +63,9 @@ impl Forming {
         needs_directories(view, locks) && self.last_voters.are_all_back(view.roster)
     }
 
-    /// See [`Resumption`].
-    pub(in crate::membership::forming) fn check_resumption(
+    /// Updates the table with this member's own terms. Returns the [`Resumption`], if this member may start the next
+    /// group without an operator.
+    pub(in crate::membership::forming) fn refresh_resumption(
         &mut self,
         cx: &Context<'_>,
     ) -> Option<Resumption> {
@@ -98,7 +100,8 @@ impl Forming {
         self.last_voters.polled_at = cx.now.mono;
         self.last_voters.quiet_polls = self.last_voters.quiet_polls.saturating_add(1);
         self.try_weak_evidence(cx);
-        if self.check_resumption(cx).is_some() {
+        let resumption = self.refresh_resumption(cx);
+        if resumption.is_some() {
             // Seeds that turn out to be stopped do not count, which may give this member its majority.
             cx.locks.request_seed_check(cx.at());
         }
@@ -106,23 +109,22 @@ impl Forming {
         let mut unnamed = self.last_voters.missing(cx.view.roster);
         unnamed.retain(|id| self.record_of(*id).is_none());
         for to in cx.view.roster.pick_live(cx.rng, POLL_FANOUT) {
-            self.report_directories(cx, to, true, 0);
+            self.report_directories(cx, to, Report::Poll);
             cx.actions
                 .extend(unnamed.iter().map(|&id| Action::Send { to, message: Message::VoterPoll { id } }));
         }
     }
 
-    /// Sends the table to a peer. See [`Directories`] for `is_request` and `asked`.
+    /// Sends the table to a peer.
     pub(in crate::membership::forming) fn report_directories(
         &mut self,
         cx: &mut Context<'_>,
         to: MemberId,
-        is_request: bool,
-        asked: Time,
+        kind: Report,
     ) {
         if needs_directories(&cx.view, cx.locks) && self.knows_last_voters(cx.locks) {
             self.refresh_last_voters(cx);
-            let report = Box::new(self.last_voters.report(is_request, asked));
+            let report = Box::new(self.last_voters.report(kind));
             cx.actions.push(Action::Send { to, message: Message::Directories(report) });
         }
     }
@@ -136,7 +138,7 @@ impl Forming {
         self.saved_term.record_exits(&Vec::from_iter(given_up.map(|voter| voter.id)));
         self.update_locks(cx);
         if report.is_request {
-            self.report_directories(cx, from, false, 0);
+            self.report_directories(cx, from, Report::Reply);
         }
     }
 

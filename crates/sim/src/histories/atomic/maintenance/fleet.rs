@@ -22,8 +22,10 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(2);
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A lock that waits this long in a whole network needs an operator.
 const STALL_TIMEOUT: Duration = Duration::from_secs(90);
-/// Time in which every member has saved a confirmed update.
+/// Time in which every member has saved a confirmed update: the documented 100 ms, and a margin.
 const SAVED_WITHIN: Duration = Duration::from_millis(500);
+/// No update begins for this long once a stop is due. That outlasts the wait for the disks.
+const UPDATE_PAUSE: Duration = SAVED_WITHIN.saturating_mul(2);
 /// Hosts for the members that later operations add.
 pub const SPARE_HOSTS: usize = 2;
 
@@ -140,7 +142,7 @@ impl Fleet {
 
     /// Stops the process of a host, and returns whether it was killed. It leaves as in `ts/lifecycle.ts`.
     pub fn stop(&mut self, host: usize, stop: Stop) -> bool {
-        self.await_saved_updates();
+        self.quiesce_updates();
         if stop == Stop::Kill || stop == Stop::Mixed && self.users.rng.chance(0.5) {
             self.users.note(|| format!("{host} is killed"));
             self.users.world.crash(host);
@@ -163,10 +165,10 @@ impl Fleet {
         false
     }
 
-    /// Updates of the last 100 ms can be lost if all members crash, so no update begins just before a stop.
-    fn await_saved_updates(&mut self) {
+    /// Postpones new updates, and waits until the confirmed ones are on disk. A crash of all members may lose others.
+    fn quiesce_updates(&mut self) {
         let now = self.users.world.now;
-        self.next_update_at = self.next_update_at.max(now + SAVED_WITHIN * 2);
+        self.next_update_at = self.next_update_at.max(now + UPDATE_PAUSE);
         let is_unsaved = |at: &Mono| now < *at + SAVED_WITHIN;
         if self.users.resolved_at.values().any(is_unsaved) {
             self.wait(SAVED_WITHIN);

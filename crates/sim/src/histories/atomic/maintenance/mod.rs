@@ -25,6 +25,8 @@ const AFTERMATH: Duration = Duration::from_secs(30);
 const SETTLE_TIME: Duration = Duration::from_secs(40);
 /// The default `delayMs` of `shutdown`.
 const SHUTDOWN_DELAY: Duration = Duration::from_secs(5);
+/// The longest time for which the members of a restart stay down.
+const DOWNTIME_MAX: Duration = Duration::from_secs(12);
 
 struct Run {
     fleet: Fleet,
@@ -34,6 +36,16 @@ struct Run {
     lacks_voters: bool,
     /// Since the last lock, a member without `storage` has stopped unseen, and no member has its address.
     may_need_operator: bool,
+}
+
+/// What has happened in an [`Operation::Restart`] by the time its hosts start again.
+struct Restart<'a> {
+    hosts: &'a [usize],
+    /// No member has kept running.
+    is_full: bool,
+    kills: usize,
+    moves: bool,
+    split: Split,
 }
 
 pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
@@ -86,9 +98,15 @@ impl Run {
             Operation::Rollout { stop, moves, changes_profile, cuts_first } => {
                 self.fleet.is_wan ^= changes_profile;
                 self.fleet.users.figures.count("changes of profile", usize::from(changes_profile));
-                self.roll_out(stop, moves, cuts_first)?;
+                let mut hosts = self.shuffled_members();
+                if cuts_first {
+                    let first = hosts.remove(0);
+                    self.roll_out(&[first], stop, moves);
+                    self.isolate_as_leader(first)?;
+                }
+                self.roll_out(&hosts, stop, moves);
             }
-            Operation::Retire => self.retire()?,
+            Operation::Retire => self.retire(),
             Operation::Replace { stop, reuses_address } => self.replace(stop, reuses_address)?,
             Operation::Lock => self.lock_everywhere()?,
         }
@@ -117,37 +135,59 @@ impl Run {
         self.fleet.users.figures.count("moves", 1);
     }
 
-    fn restart(&mut self, staying: usize, stop: Stop, moves: bool, split: Split) {
+    /// See [`Operation::Restart`].
+    fn restart(&mut self, staying_count: usize, stop: Stop, moves: bool, split: Split) {
         let members = self.shuffled_members();
-        let (staying, restarting) = members.split_at(staying.min(members.len() - 1));
+        let (staying, restarting) = members.split_at(staying_count.min(members.len() - 1));
         if split == Split::BeforeStops {
             self.cut_off(staying);
         }
-        let mut kills = 0;
-        for &host in restarting {
-            kills += usize::from(self.stop(host, stop));
-            self.fleet.wait_up_to(SECOND);
-        }
-        self.fleet.wait_up_to(SECOND * 12);
+        let kills = self.stop_in_turn(restarting, stop);
+        self.fleet.wait_up_to(DOWNTIME_MAX);
         if split == Split::AfterStops {
             self.cut_off(staying);
         }
-        let lacks_disks = restarting.iter().any(|host| !self.fleet.has_disk(*host));
         if moves {
-            restarting.iter().for_each(|host| self.move_away(*host));
-            self.may_need_operator |= lacks_disks && (staying.is_empty() || split == Split::BeforeStops);
+            for &host in restarting {
+                self.move_away(host);
+            }
         }
-        // `Groups` also checks that the crashed members were most of the voters.
-        let has_witnessed_crashes = kills > 0 && split == Split::AfterStops;
-        let has_exception = lacks_disks || has_witnessed_crashes || self.lacks_voters;
-        self.may_split = !self.is_manual() && self.fleet.is_split() && has_exception;
-        self.lacks_voters |= staying.is_empty();
+        self.record_exceptions(&Restart {
+            hosts: restarting,
+            is_full: staying.is_empty(),
+            kills,
+            moves,
+            split,
+        });
         self.fleet.start(restarting);
     }
 
-    fn roll_out(&mut self, stop: Stop, moves: bool, cuts_first: bool) -> Result<(), String> {
-        for (index, host) in self.shuffled_members().into_iter().enumerate() {
-            // The rollout skips the servers that it cannot reach.
+    /// Stops processes up to a second apart. Returns how many were killed.
+    fn stop_in_turn(&mut self, hosts: &[usize], stop: Stop) -> usize {
+        let mut kills = 0;
+        for &host in hosts {
+            kills += usize::from(self.stop(host, stop));
+            self.fleet.wait_up_to(SECOND);
+        }
+        kills
+    }
+
+    /// Records which exceptions of the manual apply to a restart.
+    fn record_exceptions(&mut self, restart: &Restart<'_>) {
+        let lacks_disks = restart.hosts.iter().any(|host| !self.fleet.has_disk(*host));
+        let are_stops_unseen = restart.is_full || restart.split == Split::BeforeStops;
+        self.may_need_operator |= restart.moves && lacks_disks && are_stops_unseen;
+        // `Groups` also checks that the crashed members were most of the voters.
+        let has_witnessed_crashes = restart.kills > 0 && restart.split == Split::AfterStops;
+        let has_exception = lacks_disks || has_witnessed_crashes || self.lacks_voters;
+        self.may_split = !self.is_manual() && self.fleet.is_split() && has_exception;
+        self.lacks_voters |= restart.is_full;
+    }
+
+    /// Restarts these members one at a time, and skips the servers that a partition has cut off. With `moves`, each
+    /// takes its directory to a new server.
+    fn roll_out(&mut self, hosts: &[usize], stop: Stop, moves: bool) {
+        for &host in hosts {
             if self.fleet.is_cut_off(host) {
                 continue;
             }
@@ -158,61 +198,80 @@ impl Run {
                 self.move_away(host);
             }
             self.fleet.start(&[host]);
-            if index == 0 && cuts_first {
-                self.lock_on(host)?;
-                self.fleet.wait_up_to(SHUTDOWN_DELAY);
-                self.cut_off(&[host]);
-                self.fleet.wait_up_to(SHUTDOWN_DELAY * 2);
-            }
         }
+    }
+
+    /// Lets the member of `host` lead the job, and then partitions its server.
+    fn isolate_as_leader(&mut self, host: usize) -> Result<(), String> {
+        self.lock_on(host)?;
+        self.fleet.wait_up_to(SHUTDOWN_DELAY);
+        self.cut_off(&[host]);
+        self.fleet.wait_up_to(SHUTDOWN_DELAY * 2);
         Ok(())
     }
 
-    fn retire(&mut self) -> Result<(), String> {
+    /// See [`Operation::Retire`].
+    fn retire(&mut self) {
         if self.fleet.members.len() < 3 {
-            return Ok(());
+            return;
         }
         let host = self.shuffled_members()[0];
         self.stop(host, Stop::Leave);
         self.fleet.members.retain(|other| *other != host);
         self.fleet.users.figures.count("retirements", 1);
-        self.roll_out(Stop::Leave, false, false)
+        let (hosts, moves) = (self.shuffled_members(), false);
+        self.roll_out(&hosts, Stop::Leave, moves);
     }
 
+    /// See [`Operation::Replace`].
     fn replace(&mut self, stop: Stop, reuses_address: bool) -> Result<(), String> {
         self.lock_everywhere()?;
         self.fleet.is_busy = true;
         self.fleet.wait(SHUTDOWN_DELAY);
+        let old_seeds = self.fleet.members.clone();
         let mut old = self.shuffled_members();
         let last = old.remove(0);
-        old.iter().for_each(|host| _ = self.stop(*host, stop));
+        for &host in &old {
+            self.stop(host, stop);
+        }
         self.fleet.wait(SHUTDOWN_DELAY * 4);
-
-        let new = Vec::from_iter((self.fleet.plan.members..).take(SPARE_HOSTS));
-        new.iter().for_each(|host| self.fleet.move_to_new_server(&[*host]));
-        let old_seeds = std::mem::replace(&mut self.fleet.members, [&new[..], &[last]].concat());
-        self.fleet.start(&new);
-        self.fleet.wait(SHUTDOWN_DELAY * 2);
-        self.stop(last, Stop::Leave);
-
+        let new = self.hand_over_to_new_servers(last);
         if reuses_address {
             if self.fleet.has_disk(last) {
                 self.fleet.users.world.empty_disk(last, Duration::from_millis(5));
             }
             old.push(last);
         }
-        self.cut_off(&new);
+        self.boot_behind_partition(&old, old_seeds, &new);
+        // Only the missing directory shows that its voter had chosen successors.
+        self.may_split = !self.is_manual();
+        self.fleet.users.figures.count("returns of replaced servers", 1);
+        Ok(())
+    }
+
+    /// Starts members on the spare hosts, and lets the member of `last` leave. Returns those hosts.
+    fn hand_over_to_new_servers(&mut self, last: usize) -> Vec<usize> {
+        let new = Vec::from_iter((self.fleet.plan.members..).take(SPARE_HOSTS));
+        for &host in &new {
+            self.fleet.move_to_new_server(&[host]);
+        }
+        self.fleet.members = [&new[..], &[last]].concat();
+        self.fleet.start(&new);
+        self.fleet.wait(SHUTDOWN_DELAY * 2);
+        self.stop(last, Stop::Leave);
+        new
+    }
+
+    /// Starts the `old` hosts with their former seeds, while a partition hides the `new` ones.
+    fn boot_behind_partition(&mut self, old: &[usize], old_seeds: Vec<usize>, new: &[usize]) {
+        self.cut_off(new);
         self.fleet.members = old_seeds;
-        self.fleet.start(&old);
+        self.fleet.start(old);
         self.fleet.members = [old, new].concat();
         // The old members learn of the new servers only from DNS.
         for &host in &self.fleet.members {
             self.fleet.users.world.list_seeds(host, &self.fleet.members);
         }
-        // Only the missing directory shows that its voter had chosen successors.
-        self.may_split = !self.is_manual();
-        self.fleet.users.figures.count("returns of replaced servers", 1);
-        Ok(())
     }
 
     /// Partitions the network. All members then compete for the job.

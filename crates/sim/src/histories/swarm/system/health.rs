@@ -100,8 +100,10 @@ impl Drops {
                 + rumors.unflushed_dropped;
             self.sampled_at = world.now;
             self.grew_at.retain(|at| world.now.since(*at) < SAMPLE_INTERVAL * SAMPLES);
-            self.grew_at
-                .extend(self.count.replace(count).is_some_and(|before| count > before).then_some(world.now));
+            if self.count.is_some_and(|before| count > before) {
+                self.grew_at.push(world.now);
+            }
+            self.count = Some(count);
         }
         self.grew_at.len() >= OVERLOADED_MIN
     }
@@ -119,8 +121,10 @@ impl Health {
     /// Checks the health of a host. Returns whether its problems have changed.
     pub fn update(&mut self, world: &mut World, host: usize) -> bool {
         let mut codes = world.command(host, judge).unwrap_or_default();
-        codes
-            .extend(self.drops.entry(host).or_default().is_overloaded(world, host).then_some(Code::Overload));
+        let drops = self.drops.entry(host).or_default();
+        if drops.is_overloaded(world, host) {
+            codes.push(Code::Overload);
+        }
         self.seen_at.extend(codes.iter().map(|code| ((host, *code), world.now)));
         self.current.insert(host, codes.clone()).unwrap_or_default() != codes
     }
