@@ -5,6 +5,7 @@ import { addProbe } from '../../ts/health/probes.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
+import { makeSteady, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const MARKUP = '<img src=x onerror="window.hurt=1"><script>window.hurt=1</script>'
@@ -23,6 +24,7 @@ ava.before(async () => {
     name: ['api-1', 'api-2', 'worker-1', 'worker-2', MARKUP][i] as string,
     tags: { role: i < 2 ? 'api' : 'worker', zone: `eu-1${'abc'[i % 3]}`, note: MARKUP },
   }))
+  for (const member of tc.clusters) makeSteady(member)
   url = (await (tc.clusters[0] as Cluster).listen({ port: 0 })).url
 })
 ava.after.always(async () => {
@@ -35,6 +37,12 @@ async function newPage(t: ExecutionContext, options?: BrowserContextOptions): Pr
   t.timeout(600_000)
   const page = await (browser as Browser).newPage(options)
   page.setDefaultTimeout(90_000)
+  // All members share this event loop, so none of them answers the page's polls during a stall.
+  await page.route(/timeoutMs=/, (route) => {
+    const patient = new URL(route.request().url())
+    patient.searchParams.set('timeoutMs', String(PATIENT.timeoutMs))
+    return route.continue({ url: patient.href })
+  })
   t.teardown(() => page.close())
   return page
 }
@@ -49,7 +57,9 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   const errors: string[] = []
   const open = async (width: number, colorScheme: 'light' | 'dark'): Promise<Page> => {
     const page = await newPage(t, { viewport: { width, height: 900 }, colorScheme })
-    page.on('console', (message) => void (message.type() === 'error' && errors.push(message.text())))
+    page.on('console', (message) => {
+      if (message.type() === 'error') errors.push(`${message.location().url}: ${message.text()}`)
+    })
     page.on('pageerror', (error) => void errors.push(error.message))
     await page.goto(url)
     await page.getByText('All 5 members see each other.').waitFor()
