@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use super::network::{World, address};
-use crate::Config;
 use crate::shared::entry::{Entry, Version};
 use crate::shared::messenger_interface::ToEngine;
 use crate::shared::output::{CallError, Event};
-use crate::shared::wire::{HOP_COLD, Message, PolledKey};
+use crate::shared::wire::{GapReport, HOP_COLD, Message, PolledKey};
 use crate::time::Stamp;
+use crate::{Config, Gossip};
 
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -158,7 +158,7 @@ fn spread_to_all_follows_the_live_members() {
 fn slow_spread_holds_all_calls_until_a_lost_host_is_dead() {
     let mut net = members(4, 3);
     net.isolate(3);
-    let spread = |g: &mut crate::Gossip, now| g.spread(now, b"k", None, u32::MAX as usize, secs(18));
+    let spread = |g: &mut Gossip, now| g.spread(now, b"k", None, u32::MAX as usize, secs(18));
     net.command(0, |g, now| {
         g.set(now, b"k", b"1"[..].into(), None).unwrap();
         assert!((0..65_536).all(|_| spread(g, now).is_ok()));
@@ -324,4 +324,26 @@ fn a_leaving_peer_declines_a_handover_right_after_a_change_of_tags() {
     });
     net.run(secs(3));
     assert!(net.hosts[2].events.iter().any(|event| matches!(event, Event::WritesUnconfirmed { .. })));
+}
+
+#[test]
+fn a_leaving_member_makes_one_offer_per_timeout_to_a_peer_whose_gap_keeps_growing() {
+    let wait = Duration::from_millis(50);
+    let mut world = World::joined(2);
+    let peer = world.id(1);
+    let offers = world.command(0, |g, now| {
+        g.handover.record_sender(peer, true);
+        g.handover.begin(now.mono, Duration::from_secs(2), &g.roster);
+        let offers_at = |g: &mut Gossip, at| {
+            g.handover.take_catch_up_offers(at, wait, &GapReport::default(), &[], &g.roster).len()
+        };
+        let mut offers = vec![offers_at(g, now.mono)];
+        for gap in 1..=3 {
+            g.handle_catch_up_want(now, peer, gap);
+            offers.push(offers_at(g, now.mono));
+        }
+        offers.push(offers_at(g, now.mono + wait));
+        offers
+    });
+    assert_eq!(offers, [1, 1, 0, 0, 1]);
 }

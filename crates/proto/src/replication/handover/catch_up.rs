@@ -107,15 +107,19 @@ impl Handover {
     ) {
         let Some(active) = self.active.as_deref_mut() else { return };
         let running = &mut active.catch_ups.running;
-        if running.get(&from).is_none_or(|catch_up| gap != 0 && gap == catch_up.gap) {
+        let Some(previous) = running.get(&from) else { return };
+        if gap != 0 && gap == previous.gap {
             return;
         }
+        // While the peer is still absent, each of its responses names a new gap. Restarts therefore keep the pace
+        // of retries.
+        let offer_at = if previous.gap == 0 { now } else { previous.offer_at };
         running.remove(&from);
         active.check_at = now;
         if gap == 0 {
             return;
         }
-        let mut catch_up = CatchUp::new(now, from, gap, report);
+        let mut catch_up = CatchUp { offer_at, ..CatchUp::new(now, from, gap, report) };
         let mut ids = entries.ids_from(self.matches.first_missing_second(|id| id == from), |_| true);
         ids.by_ref().take(ENTRIES_MAX).for_each(|id| catch_up.target.add(now, id));
         if ids.next().is_none() {
