@@ -25,6 +25,8 @@ pub struct Groups {
     founded_at: BTreeMap<u64, Mono>,
     /// The groups that have granted a lock.
     pub granting: BTreeSet<u64>,
+    /// The group of the latest grant.
+    last_granting: u64,
     /// When a partition, a pause or heavy packet loss was last in effect.
     hidden_at: Option<Mono>,
     /// The last term that each process has known, by group.
@@ -121,13 +123,30 @@ impl Groups {
             && self.hidden_at.is_some_and(|at| at + FAULT_HIDES >= founded_at)
     }
 
+    /// Whether a later term has replaced this one, of which at most half of the voters run. A partitioned member
+    /// can keep such a term for any time.
+    fn is_superseded(&self, world: &World, term: &Term) -> bool {
+        let is_later = |known: &Term| known.group == term.group && known.number > term.number;
+        running_voters(world, term) * 2 <= term.voters.len() && self.known.values().any(is_later)
+    }
+
     /// Records a grant. Returns whether it is the first of its group.
     ///
     /// # Errors
-    /// Another group that has granted locks still has its quorum, and no fault excuses that.
+    /// Another group that has granted locks still has its quorum, and no fault excuses that. With manual bootstrap,
+    /// a replaced group must also never grant a lock again.
     pub fn record_grant(&mut self, world: &World, group: u64) -> Result<bool, String> {
         let is_first = self.granting.insert(group);
-        let rival = working_groups(world).find(|other| *other != group && self.granting.contains(other));
+        let previous = std::mem::replace(&mut self.last_granting, group);
+        if world.config.locks.is_bootstrap_manual && !is_first && previous != group {
+            return Err(format!(
+                "{:?}: group {group} grants locks again, beside group {previous}",
+                world.now
+            ));
+        }
+        let rivals = working_terms(world).filter(|term| !self.is_superseded(world, term));
+        let rival =
+            rivals.map(|term| term.group).find(|other| *other != group && self.granting.contains(other));
         match rival {
             Some(rival) if is_first && !self.is_excused(world, group) => Err(format!(
                 "{:?}: group {group} grants locks beside group {rival}, {}",
@@ -157,10 +176,17 @@ fn saved_votes(world: &World, host: usize) -> impl Iterator<Item = &SavedVote> {
     })
 }
 
-/// The groups of which some member knows a term whose running voters could be a quorum.
+fn running_voters(world: &World, term: &Term) -> usize {
+    world.members().filter(|(_, gossip)| term.voters.contains(&gossip.id())).count()
+}
+
+/// The current terms of the members, if their running voters could be a quorum.
+fn working_terms(world: &World) -> impl Iterator<Item = &Term> {
+    let terms = world.members().filter_map(|(_, gossip)| gossip.locks_term());
+    terms.filter(|term| running_voters(world, term) * 2 >= term.voters.len())
+}
+
+/// The groups of the [`working_terms`].
 pub fn working_groups(world: &World) -> impl Iterator<Item = u64> {
-    let runs = |id| world.members().any(|(_, gossip)| gossip.id() == id);
-    let works =
-        move |term: &&Term| term.voters.iter().filter(|id| runs(**id)).count() * 2 >= term.voters.len();
-    world.members().filter_map(|(_, gossip)| gossip.locks_term()).filter(works).map(|term| term.group)
+    working_terms(world).map(|term| term.group)
 }
