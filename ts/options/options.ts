@@ -259,8 +259,8 @@ export interface ClusterOptions {
         /**
          * Treats a member that has been dead this long as exited, so that locks recover after most voters'
          * hosts are lost (docs/production/troubleshooting.md#no-lock-is-granted). During a longer partition,
-         * two members can then hold the same lock. A member that reaches no peer waits a minute longer.
-         * 10000..31536000000; default never.
+         * two members can then hold the same lock. In a cluster of three or more, a member that reaches no
+         * peer waits a minute longer. 10000..31536000000; default never.
          */
         presumeDeadAfterMs?: number | undefined
         /**

@@ -1,5 +1,7 @@
 //! Produces the batches that the host saves to disk, and restores saved state at startup.
 
+use std::net::IpAddr;
+
 use super::Gossip;
 use super::outbound::ReadyOutput;
 use super::voters::has_host_hash;
@@ -50,6 +52,11 @@ impl Gossip {
     /// Tells a container from its host, whose ports it does not see. Call it before [`Gossip::restore`].
     pub fn use_network_namespace(&mut self, id: u64) {
         self.persistence.machine = self.persistence.machine.map(|machine| machine ^ id);
+    }
+
+    /// Reports the IP addresses of this machine's interfaces. Call it before [`Gossip::restore`].
+    pub fn use_machine_ips(&mut self, ips: Vec<IpAddr>) {
+        self.persistence.machine_ips = ips;
     }
 
     /// Announces how many entries [`Gossip::restore`] will load, which makes loading them faster.
@@ -162,12 +169,14 @@ impl Gossip {
         has_same_machine || self.roster.me().address().ip().is_loopback()
     }
 
-    /// A voter that ran on this machine follows it to a new IP address. Any other voter keeps its address.
+    /// A voter that ran on this machine follows it to a new IP address, if the machine has lost the old one. Any other
+    /// voter keeps its address, because it may still be running there.
     fn restore_voter_notes(&mut self, now: Now, mut notes: Box<VoterNotes>) {
         for note in &mut notes.voters {
             if note.machine.is_some()
                 && note.machine == self.persistence.machine
                 && let Some(record) = &mut note.record
+                && !self.persistence.machine_ips.contains(&record.address.ip())
             {
                 record.address.set_ip(self.roster.me().address().ip());
             }

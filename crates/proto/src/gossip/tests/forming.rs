@@ -576,6 +576,30 @@ fn a_directory_that_moves_into_a_container_on_its_machine_counts_as_moved() {
 }
 
 #[test]
+fn a_member_that_moves_to_another_ip_address_of_its_machine_does_not_look_for_its_neighbor_there() {
+    let mut world = crash_beside_neighbor();
+    world.isolate(1);
+    world.hosts[0].other_ips = vec![world.hosts[1].address.ip()];
+    for start in 0..2 {
+        assert!(!locks_at(&mut world, 1, 9, 7946), "start {start}");
+    }
+}
+
+#[test]
+fn each_earlier_voter_that_an_error_names_can_be_given_up_although_the_first_ends_the_wait() {
+    let mut world = cluster_with_storage();
+    world.power_off(&[0, 1, 2]);
+    world.boot(&[0], &[0]);
+    assert!(!world.locks(0, secs(15)));
+    let why = world.hosts[0].gossip.describe_missing_quorum().unwrap();
+    assert!(why.ends_with("`hearsay force-leave m1; hearsay force-leave m2`"), "{why}");
+    world.command(0, |g, now| g.force_leave(now, "m1")).unwrap();
+    assert!(world.locks(0, secs(15)));
+    world.command(0, |g, now| g.force_leave(now, "m2")).unwrap();
+    assert!(world.command(0, |g, now| g.force_leave(now, "m3")).is_err());
+}
+
+#[test]
 fn a_machine_sees_that_a_neighbor_has_exited_after_a_reboot_or_at_a_new_ip_address() {
     for (machine, ip, has_notes) in [(2, 1, true), (1, 9, true), (1, 9, false)] {
         let mut world = crash_beside_neighbor();

@@ -1,7 +1,7 @@
 //! The engine's test harness: hosts that exchange datagrams and stream frames in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use hearsay_base::testing::{Network, Step};
@@ -49,6 +49,8 @@ pub struct Host {
     pub disk: Option<BTreeMap<RowKey, Write>>,
     /// Differs between a machine and its containers.
     pub network_namespace: u64,
+    /// The machine's IP addresses besides that of `address`.
+    pub other_ips: Vec<IpAddr>,
     /// The remote host and its stream ID, for each open stream.
     streams: BTreeMap<StreamId, (usize, StreamId)>,
 }
@@ -142,6 +144,7 @@ impl World {
         let gossip = Gossip::new(config, identity, seed, now).unwrap();
         self.hosts.push(Host {
             network_namespace: 0,
+            other_ips: Vec::new(),
             gossip,
             address,
             wait: Mono(0),
@@ -171,6 +174,7 @@ impl World {
             gossip.enable_persistence(now);
             gossip.use_directory(host as u64 + 1);
             gossip.use_network_namespace(self.hosts[host].network_namespace);
+            gossip.use_machine_ips(self.hosts[host].other_ips.clone());
             gossip.restore(now, &Vec::from_iter(disk.values().cloned()));
         }
         self.hosts[host].gossip = gossip;

@@ -199,7 +199,11 @@ impl Forming {
         let roster = cx.view.roster;
         let is_running = roster.by_name(name).is_some_and(|member| member.liveness.is_live());
         let absent = cx.locks.known_voters().filter(|id| !is_running && !cx.view.is_known(*id));
-        let mut ids = Vec::from_iter(absent.chain(self.awaited_earlier_voters(&cx.view, cx.locks)));
+        let mut ids = BTreeSet::from_iter(absent.chain(self.awaited_earlier_voters(&cx.view, cx.locks)));
+        if roster.by_name(name).is_none() {
+            // An error names several saved voters, of which the first may be enough to end the wait.
+            ids.extend(self.saved_term.voters().into_iter().filter(|id| !cx.view.is_known(*id)));
+        }
         ids.retain(|id| self.record_of(*id).is_some_and(|record| &*record.name == name));
         for &id in &ids {
             let voter =

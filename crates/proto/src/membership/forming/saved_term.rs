@@ -134,7 +134,7 @@ impl SavedTermWait {
         if is_sharing { self.share_at } else { Mono::FAR }
     }
 
-    fn voters(&self) -> BTreeSet<MemberId> {
+    pub fn voters(&self) -> BTreeSet<MemberId> {
         self.newest.iter().flat_map(VotedTerms::voters).collect()
     }
 

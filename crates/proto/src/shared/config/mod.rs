@@ -318,7 +318,8 @@ options! {
         pub blocked_max: Duration = ms(30_000) => "locks.blockedMaxMs" in 1_000..=86_400_000,
         /// Treats a member that has been dead this long as exited, so that locks recover after most voters'
         /// hosts are lost (docs/production/troubleshooting.md#no-lock-is-granted). During a longer partition, two members can
-        /// then hold the same lock. A member that reaches no peer waits a minute longer. Default never.
+        /// then hold the same lock. In a cluster of three or more, a member that reaches no peer waits a minute
+        /// longer. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
         /// With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
         /// an operator does, which rules out a split brain (docs/production/quorum.md#bootstrap-manually). With

@@ -94,6 +94,8 @@ pub struct Persistence {
     pub coverage: CoverageSaver,
     /// Identifies this machine. `None` if that is unknown.
     pub machine: Option<u64>,
+    /// The IP addresses that this machine had when the process started.
+    pub machine_ips: Vec<IpAddr>,
     started: Mono,
     forget_after: Duration,
     members_max: usize,
