@@ -629,6 +629,22 @@ fn the_exit_of_a_saved_voter_is_remembered_after_its_directory_is_retired() {
     }
 }
 
+/// No peer stays up to repeat the exit, so it must come from the remaining directories.
+#[test]
+fn the_exit_of_a_retired_voter_outlasts_a_second_restart_of_all_members() {
+    for retired in 0..3 {
+        let mut world = cluster_with_storage();
+        (0..3).for_each(|host| world.stop(host));
+        world.boot(&[0, 1, 2], &[0, 1, 2]);
+        world.run(secs(5));
+        world.stop(retired);
+        let rest = [(retired + 1) % 3, (retired + 2) % 3];
+        rest.into_iter().for_each(|host| world.stop(host));
+        world.boot(&rest, &rest);
+        assert!(world.locks(rest[0], secs(20)), "host {retired} is retired");
+    }
+}
+
 #[test]
 fn a_retired_directory_leaves_its_later_term_with_the_others() {
     let mut world = hosts(4, true);
