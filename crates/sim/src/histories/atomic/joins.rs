@@ -133,6 +133,22 @@ fn half_filled_members_continue_once_the_source_has_exited_or_is_given_up() {
 }
 
 #[test]
+fn an_isolated_member_waits_a_minute_longer_before_it_presumes_its_source_dead() {
+    let mut config = Config::lan();
+    config.locks.presume_dead_after = Some(30_000_000);
+    let mut users = interrupted(config);
+    users.world.network.partition(|host| host as u32);
+    let awaits_source = |users: &Users| {
+        let awaited = member(users, 1).awaited_sources(users.world.clock(1));
+        awaited.iter().any(|(_, address)| *address == users.world.address(0))
+    };
+    users.run_for(SECOND * 80);
+    assert!(awaits_source(&users));
+    users.run_for(SECOND * 30);
+    assert!(!awaits_source(&users));
+}
+
+#[test]
 fn a_half_filled_member_that_is_left_alone_gets_no_lock() {
     let mut users = interrupted(Config::lan());
     users.world.vanish(0);

@@ -323,6 +323,22 @@ fn missing_members_are_presumed_dead_after_the_configured_time() {
     assert!(hosts.are_all_current());
 }
 
+#[test]
+fn a_running_member_keeps_waiting_for_voters_that_died_while_it_was_isolated() {
+    let mut hosts = Hosts::new(3, &[1, 2, 3]);
+    let peers = [1, 2].map(|host| hosts.running[&host].roster.my_id());
+    hosts.presume_dead_after = Some(Duration::from_secs(20));
+    hosts.stop_as(Liveness::Dead, [1, 2]);
+    hosts.run(Duration::from_secs(30));
+    let now = hosts.now().mono;
+    let Process { state, roster } = hosts.running.get_mut(&3).unwrap();
+    peers.into_iter().for_each(|id| roster.mark_death_local(id));
+    state.compare_again(now);
+    state.await_directories(now, Vec::new());
+    hosts.settle();
+    assert_eq!(hosts.missing(3), "m1 m2");
+}
+
 /// All three voters have restarted, and their entries do not match yet.
 fn unmerged_voters() -> Hosts {
     let mut hosts = Hosts::new(3, &[1, 2, 3]);
