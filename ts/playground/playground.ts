@@ -170,6 +170,8 @@ export class Playground {
     const story = STORIES.find((one) => one.id === id)
     if (story === undefined) throw rejection(`there is no story '${id}'`)
     this.#stopStory()
+    // Each story has its own cluster size and network.
+    this.#comparison.clear()
     this.#storyController = new AbortController()
     const { signal } = this.#storyController
     const current: View['stories']['current'] = {

@@ -31,6 +31,7 @@ const isIdle = ({ meter }: Experiment): boolean => meter.idleMs >= 1_000
 const isFinished = ({ spread }: Experiment): boolean => spread?.view.isFinished === true
 const hasEqualRoots = ({ fleet }: Experiment): boolean =>
   new Set(fleet.running.map(({ cluster }) => cluster.root())).size === 1
+const isSettled = (experiment: Experiment): boolean => hasEqualRoots(experiment) && isIdle(experiment)
 
 /** Writes a key, and waits until the page has played its whole spread in slow motion. */
 async function showWrite(
@@ -141,9 +142,11 @@ export const STORIES: readonly Story[] = [
       say('Starting 6 members with 1,000 sample keys')
       await start(6)
       await act({ type: 'fill' })
+      // The write would otherwise share its packets with the sample keys.
+      await until(isSettled)
       say('m1 writes color = green')
       await showWrite(director, 'color', 'green')
-      await until((experiment) => hasEqualRoots(experiment) && isIdle(experiment))
+      await until(isSettled)
       await act({ type: 'split' })
       say('Split. Waiting until each side has declared the other dead')
       await until(({ fleet }) => fleet.connected.every(({ cluster }) => cluster.size === 3))

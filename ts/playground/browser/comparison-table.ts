@@ -45,7 +45,7 @@ export function drawComparison(results: readonly ModeResult[]): Child[] {
   return [
     table('numbers comparison', ['Mode', 'Rounds', 'Published', 'Copies', 'Bytes'], rows),
     note(
-      'Rounds vary by chance, so write again for a mean. The formulas omit a constant of up to about one round. Copies and bytes are those of the last write.',
+      'A write can be two rounds off by chance, so write again for a mean. The formulas omit a constant of up to about one round. Copies and bytes are those of the last write. The buttons above also set the fanout, the delay and the time until a repair.',
     ),
   ]
 }

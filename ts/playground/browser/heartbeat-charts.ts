@@ -43,7 +43,8 @@ export function drawRises(rises: readonly Rise[], threshold: number): HTMLElemen
     root.append(svg('polyline', { class: `curve is-latest rise-${at}`, points }))
     const crossing = crossingOf(rise, threshold)
     const jitter = rise.jitterMs === 0 ? 'no jitter' : `${rise.jitterMs} ms jitter`
-    const result = crossing === undefined ? '' : `: phi ${threshold} after ${duration(crossing)}`
+    const result =
+      crossing === undefined ? '' : `: phi ${threshold} after ${duration(crossing)} without a heartbeat`
     return html('li', { class: `swatch rise-${at}` }, `${rise.member}, ${jitter}${result}`)
   })
   return html('div', {}, root, html('ul', { class: 'legend' }, ...labels))

@@ -9,6 +9,7 @@ const ROOT = { width: 96, height: 22 }
 const NODE_HEIGHT = 16
 /** The distance of each level from the outer edge of its tree. The playground's state needs no deeper one. */
 const LEVEL_TOPS = [1, 50, 100] as const
+export const LEAF_LEVEL = LEVEL_TOPS.length - 1
 const LEAF_WIDTH = { min: 5, max: 15 }
 /** A narrower node shows its result only by its color. */
 const SIGNED_WIDTH = { same: 16, differs: 9 }

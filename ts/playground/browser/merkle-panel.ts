@@ -1,7 +1,7 @@
-import type { Walk, WalkPacket } from '../model.js'
+import type { TreeNode, Walk, WalkPacket } from '../model.js'
 import { byId, fill, html, note, panelWidth, setAttributes, setText } from './dom.js'
 import { count, exactBytes } from './format.js'
-import { drawTrees, hiddenSubtrees } from './merkle-drawing.js'
+import { drawTrees, hiddenSubtrees, LEAF_LEVEL } from './merkle-drawing.js'
 import type { Player } from './player.js'
 
 const KEYS_NAMED_MAX = 3
@@ -57,12 +57,21 @@ function drawPackets(walk: Walk | null, player: Player): void {
   }
 }
 
+/** Whether a leaf differs, although this session has moved no key of it. */
+function hasUnrepairedLeaf({ nodes, keys }: Walk): boolean {
+  const isRepaired = (node: TreeNode): boolean =>
+    keys.some(({ level, index }) => level === node.level && index === node.index)
+  return nodes.some((node) => node.level === LEAF_LEVEL && node.verdict?.differs && !isRepaired(node))
+}
+
 function explain(walk: Walk, width: number): string {
   const hidden = hiddenSubtrees(walk, width)
   return [
     walk.nodes.length === 1
-      ? 'A member with at most 220 keys lists them all, without a walk. Add the sample keys to see one.'
+      ? 'A member with at most 220 keys lists them all, including the internal ones, without a walk. Add the sample keys to see one.'
       : 'A digest covers all keys below its node, so equal nodes are never opened.',
+    hasUnrepairedLeaf(walk) &&
+      'Where a leaf differs but no key crosses, that key arrives from another peer or in a later repair.',
     hidden > 0 && `The drawing omits the children of ${count(hidden, 'more node')}.`,
     walk.omitted > 0 && `The list omits the last ${count(walk.omitted, 'datagram')}.`,
   ]

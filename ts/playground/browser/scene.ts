@@ -62,7 +62,9 @@ function describeMoment(spread: Spread, { shownMs, step, isAtEnd }: Player, isEv
 
 function describeReach(spread: Spread, reached: number, hot: number, hasMissed: boolean): string {
   const reach = `${reached} of ${count(spread.members, 'member')} ${reached === 1 ? 'has' : 'have'} the write`
-  if (hasMissed) return `${reach}, and the rumor is cold`
+  const repairDelay = duration(spread.settings.settleMs)
+  if (hasMissed)
+    return `${reach}, and the rumor is cold. Anti-entropy takes over once it is ${repairDelay} old`
   return hot > 0 ? `${reach}, ${hot} hot` : reach
 }
 

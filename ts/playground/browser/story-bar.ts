@@ -26,6 +26,8 @@ export function drawStories({ all, current }: View['stories']): void {
   if (current !== null && current.cue !== lastCue) {
     byId<HTMLInputElement>('slow').checked = current.isSlow
     openPanel(current.panel)
+    // On a phone, the trees are below the fold.
+    if (current.panel === 'merkle') byId('trees').scrollIntoView({ block: 'nearest' })
   }
   lastCue = current?.cue
 }
