@@ -86,7 +86,7 @@ const NODE10 = ['commonjs', 'node10', 'a.ts']
 const webpack = ['webpack', '--mode', 'production', '--target', 'node', '--entry', './a.mjs']
 
 /**
- * @type {Record<string, { packages: string[], files: Record<string, string>, runs: { line: string[], says?: RegExp, env?: object }[] }>}
+ * @type {Record<string, { packages: string[], installsItself?: boolean, files: Record<string, string>, runs: { line: string[], says?: RegExp, env?: object }[] }>}
  */
 export const CASES = {
   jest: {
@@ -265,6 +265,8 @@ execFileSync(process.execPath, ['server/index.mjs'], { cwd, env, stdio: 'inherit
   // This case compiles the addon, which takes some minutes.
   git: {
     packages: [],
+    // An install from Git is named `hearsay`, also if the other cases use an alias.
+    installsItself: true,
     files: { 'a.mjs': byImport + program, 'a.cjs': byRequire + program },
     runs: [
       {

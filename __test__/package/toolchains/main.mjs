@@ -51,10 +51,10 @@ function forPlatform(line) {
 }
 
 /** Runs the commands of a case. Throws if one fails or says something else. */
-async function attempt(project, { files, runs }) {
+async function attempt(project, { files, runs }, importedAs) {
   for (const [name, text] of Object.entries(files)) {
     mkdirSync(dirname(join(project, name)), { recursive: true })
-    writeFileSync(join(project, name), text.replaceAll(/(?<=')hearsay(?=['/])/g, alias))
+    writeFileSync(join(project, name), text.replaceAll(/(?<=')hearsay(?=['/])/g, importedAs))
   }
   const PATH = [join(project, 'node_modules', '.bin'), dirname(process.execPath), process.env.PATH].join(
     delimiter,
@@ -94,12 +94,12 @@ if (!values.built) await setup()
 const { say, end } = tally()
 const published = values.as === undefined ? 'hearsay' : '@hearsay-gossip/hearsay'
 const { app } = await install(temporary('toolchains'), { name: published, alias })
-for (const [name, { packages, ...rest }] of Object.entries(CASES)) {
+for (const [name, { packages, installsItself, ...rest }] of Object.entries(CASES)) {
   if (positionals.length > 0 && !positionals.includes(name)) continue
   try {
     const project = await toolsOf(name, packages)
-    putLibrary(app, project)
-    await attempt(project, rest)
+    if (!installsItself) putLibrary(app, project)
+    await attempt(project, rest, installsItself ? 'hearsay' : alias)
     say(true, name)
   } catch (error) {
     say(false, `${name}: ${error.message}`)
