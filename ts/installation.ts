@@ -1,33 +1,30 @@
 // Finds the installed package. It can have any name, because it may be published in a scope or installed by an
-// alias.
-import { readdirSync, readFileSync, realpathSync } from 'node:fs'
+// alias. The package is recognised by module resolution, which still works when a test mocks `fs`.
+import { readdirSync, realpathSync } from 'node:fs'
 // Import the whole module, because webpack replaces a `createRequire` that is imported by name.
 import Module from 'node:module'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { SCOPED_NAME } from './addon/platform.js'
 import { attempt } from './common/errors.js'
 import { version } from './common/version.js'
 
-/** A copy of this package on disk. */
-export interface Installation {
-  /** The directory that contains its `package.json`. */
-  readonly root: string
-  /** The name in that file. */
-  readonly name: string
-  readonly version: string
+/** Whether `root` is a copy of hearsay. Its manifest cannot show that, because package managers rewrite it. */
+const isInstallation = (root: string): boolean =>
+  attempt(() => Module.createRequire(join(root, 'package.json')).resolve('./native/hearsay.cjs')) !==
+  undefined
+
+/** The name and version of the package in `root`; both are missing if its manifest is unreadable. */
+export function manifestOf(root: string): { readonly name?: string; readonly version?: string } {
+  const file = join(root, 'package.json')
+  return attempt(() => Module.createRequire(file)(file)) ?? {}
 }
 
-/** Returns the package in `root` if it is hearsay, which is recognised by its command. */
-function installationAt(root: string): Installation | undefined {
-  // Use `readFileSync`, because a bundler would copy a required file into the bundle.
-  const manifest = attempt(() => JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')))
-  if (manifest?.bin?.hearsay !== './dist/cli.cjs') return undefined
-  return { root, name: manifest.name, version: manifest.version }
+/** The directory of the package that this file runs from; undefined if a bundler has copied the code elsewhere. */
+function ownInstallation(): string | undefined {
+  const root = attempt(() => dirname(dirname(fileURLToPath(import.meta.url))))
+  return root !== undefined && isInstallation(root) ? root : undefined
 }
-
-/** The package that this file runs from; undefined if a bundler has copied the code elsewhere. */
-export const ownInstallation = (): Installation | undefined =>
-  attempt(() => installationAt(dirname(dirname(fileURLToPath(import.meta.url)))))
 
 /**
  * The path of the running file. Bundlers replace `import.meta.url` with the source file's path, while
@@ -48,35 +45,39 @@ const packagesIn = (directory: string): string[] =>
   )
 
 /** Each copy of hearsay in a `node_modules` directory above the origins, with the name that imports it. */
-function* searchModuleDirectories(): Generator<[importName: string, installation: Installation]> {
+function* searchModuleDirectories(): Generator<[importName: string, root: string]> {
   const directoriesOf = (file: string): string[] =>
     attempt(() => Module.createRequire(file).resolve.paths('hearsay')) ?? []
   for (const directory of new Set(origins().flatMap(directoriesOf))) {
     for (const name of packagesIn(directory)) {
-      const found = installationAt(join(directory, name))
-      if (found !== undefined) yield [name, { ...found, root: realpathSync(found.root) }]
+      const root = join(directory, name)
+      if (isInstallation(root)) yield [name, realpathSync(root)]
     }
   }
 }
 
-/** The copies of hearsay that bundled code can reach. Those that are imported as `hearsay` come first. */
-function* reachableInstallations(): Generator<Installation> {
+/** The copies of hearsay that bundled code can reach. Those that are imported by a published name come first. */
+function* reachableInstallations(): Generator<string> {
   // This avoids the search in most projects, and works under Yarn PnP, which has no `node_modules`.
-  for (const file of origins()) {
-    const manifest = attempt(() => Module.createRequire(file).resolve('hearsay/package.json'))
-    const found = manifest === undefined ? undefined : installationAt(dirname(manifest))
-    if (found !== undefined) yield found
+  for (const name of ['hearsay', SCOPED_NAME]) {
+    for (const file of origins()) {
+      const root = attempt(() => dirname(Module.createRequire(file).resolve(`${name}/package.json`)))
+      if (root !== undefined && isInstallation(root)) yield root
+    }
   }
-  for (const [, found] of searchModuleDirectories()) yield found
+  for (const [, root] of searchModuleDirectories()) yield root
 }
 
-/** Finds the package of this code, also from a bundle. A copy of another version is only a last resort. */
-export function findInstallation(): Installation | undefined {
+/**
+ * Finds the directory of this code's package, also from a bundle. A copy of another version is only a last
+ * resort.
+ */
+export function findInstallation(): string | undefined {
   let fallback = ownInstallation()
   if (fallback !== undefined) return fallback
-  for (const found of reachableInstallations()) {
-    if (found.version === version()) return found
-    fallback ??= found
+  for (const root of reachableInstallations()) {
+    if (manifestOf(root).version === version()) return root
+    fallback ??= root
   }
   return fallback
 }
@@ -85,6 +86,6 @@ export function findInstallation(): Installation | undefined {
 export function importNames(): string[] {
   const own = findInstallation()
   if (own === undefined) return ['hearsay']
-  const copies = [...searchModuleDirectories()].filter(([, { root }]) => root === own.root)
-  return [...new Set([own.name, ...copies.map(([name]) => name)])]
+  const copies = [...searchModuleDirectories()].filter(([, root]) => root === own)
+  return [...new Set([manifestOf(own).name ?? 'hearsay', ...copies.map(([name]) => name)])]
 }

@@ -68,7 +68,7 @@ function loadAddon(): typeof Binding {
 
 /** Loads the binary through the package's loader, or directly if a bundle runs without the package. */
 function requireAddon(libc: Libc | null): typeof Binding {
-  const root = findInstallation()?.root
+  const root = findInstallation()
   if (root !== undefined) {
     const require = Module.createRequire(join(root, 'dist', 'index.cjs'))
     return loadMusl(require, libc) ?? (require('../native/hearsay.cjs') as typeof Binding)
@@ -85,7 +85,7 @@ function requireAddon(libc: Libc | null): typeof Binding {
 
 /** The platform suffixes of the binaries inside the installed package. */
 function builtPlatforms(): string[] {
-  const root = findInstallation()?.root
+  const root = findInstallation()
   const files = root === undefined ? [] : readdirSync(join(root, 'native'))
   return files.flatMap((file) => /^hearsay\.([\w-]+)\.node$/.exec(file)?.[1] ?? [])
 }

@@ -5,6 +5,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   realpathSync,
   rmSync,
   writeFileSync,
@@ -42,6 +43,19 @@ async function bundle(contents: string, resolveDir: string, format: 'esm' | 'cjs
   return outputFiles[0]?.text ?? ''
 }
 
+/** Gives every module a `fs` whose functions do nothing, as `jest.mock('fs')` does. */
+const MOCK_FS = `const Module = require('node:module')
+const load = Module._load
+const mock = Object.fromEntries(Object.keys(require('node:fs')).map((name) => [name, () => {}]))
+Module._load = (name, ...rest) => (/^(node:)?fs$/.test(name) ? mock : load(name, ...rest))
+`
+
+/** Spells the package's command differently, as Yarn 4 does. */
+function respellCommand(directory: string): void {
+  const file = join(directory, 'package.json')
+  writeFileSync(file, JSON.stringify({ ...JSON.parse(readFileSync(file, 'utf8')), bin: 'dist/cli.cjs' }))
+}
+
 for (const alias of [SCOPED, 'hearsay', 'cluster-library']) {
   test.serial(`the scoped package runs as ${alias}: directly, in a bundle, and for Next.js`, async (t) => {
     t.timeout(600_000)
@@ -65,6 +79,17 @@ for (const alias of [SCOPED, 'hearsay', 'cluster-library']) {
     const config = JSON.parse((await exec(process.execPath, ['--eval', script], { cwd: app })).stdout)
     t.is(config.cacheHandler, join(app, 'node_modules', alias, 'dist/integrations/next.cjs'))
     t.deepEqual(config.serverExternalPackages, [...new Set([SCOPED, alias])])
+
+    const bundled = await bundle(cjs, app, 'cjs')
+    // A bundle finds any other alias only by listing directories.
+    const mockedBundle = alias === 'cluster-library' ? {} : { 'mocked-bundle.cjs': MOCK_FS + bundled }
+    const mocked = await runExamples(app, undefined, { 'mocked.cjs': MOCK_FS + cjs, ...mockedBundle })
+    respellCommand(join(app, 'node_modules', alias))
+    const respelled = await runExamples(app, undefined, {
+      'respelled.cjs': cjs,
+      'respelled-bundle.cjs': bundled,
+    })
+    for (const { name, ok, output } of [...mocked, ...respelled]) t.true(ok, `${name}: ${output}`)
   })
 }
 

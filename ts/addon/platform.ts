@@ -59,11 +59,14 @@ export function packageSuffixOf({ os, arch, libc }: Platform): string {
   return os === 'win32' ? `${os}-${arch}-msvc` : `${os}-${arch}`
 }
 
+/** The library's name in its npm scope. */
+export const SCOPED_NAME = '@hearsay-gossip/hearsay'
+
 /**
  * Returns the name of the npm package with the binary for a platform suffix. The name is scoped, because
  * npm's spam filter rejects new unscoped names of this form.
  */
-export const packageOf = (suffix: string): string => `@hearsay-gossip/hearsay-${suffix}`
+export const packageOf = (suffix: string): string => `${SCOPED_NAME}-${suffix}`
 
 /** Formats a platform, as in `linux-x64 (glibc 2.36)`. */
 export function platformName({ os, arch, libc, glibc }: Platform): string {

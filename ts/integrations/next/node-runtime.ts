@@ -4,7 +4,7 @@ import { cache } from '../../cache/index.js'
 import { tagsOfProcess } from '../../cache/next/static.js'
 import { type NextUseCacheHandler, nextUseCacheHandler } from '../../cache/next/use-cache.js'
 import { Cluster } from '../../cluster.js'
-import { findInstallation } from '../../installation.js'
+import { findInstallation, manifestOf } from '../../installation.js'
 import { processMember, whenMemberStarted } from '../../lazy-cluster.js'
 
 export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next/static.js'
@@ -13,8 +13,9 @@ export { importNames } from '../../installation.js'
 
 /** Resolves the path of `hearsay/next`, for the Next.js configuration. */
 export function handlerPath(): string {
-  const { root = process.cwd(), name = 'hearsay' } = findInstallation() ?? {}
-  return createRequire(join(root, 'package.json')).resolve(`${name}/next`)
+  const root = findInstallation()
+  const { name = 'hearsay' } = root === undefined ? {} : manifestOf(root)
+  return createRequire(join(root ?? process.cwd(), 'package.json')).resolve(`${name}/next`)
 }
 
 /**
