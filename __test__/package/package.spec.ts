@@ -9,6 +9,8 @@ import { promisify } from 'node:util'
 import test from 'ava'
 import { build } from 'esbuild'
 import { publint } from 'publint'
+import { livePage } from '../../scripts/build/pages.mjs'
+import { must, tools } from '../../scripts/build/tools.mjs'
 import { typeErrors } from './type-errors.js'
 
 interface Packed {
@@ -162,6 +164,29 @@ test('bundled as an ES module and as CommonJS it finds the installed addon, or n
     cpSync(outfile, join(elsewhere, name))
     const alone = await exec(process.execPath, [name], { cwd: elsewhere })
     t.regex(alone.stdout, /^ERR_HEARSAY_ADDON .*was bundled into .*esbuild --external:hearsay/, format)
+  }
+})
+
+test('a bundle serves the live page without a file beside it', async (t) => {
+  const contents = `import { Cluster } from 'hearsay'
+    const cluster = await Cluster.start()
+    const { url } = await cluster.listen({ port: 0 })
+    console.log(await (await fetch(url)).text())
+    await cluster.stop()`
+  const outfile = join(packed.app, 'page.mjs')
+  const stdin = { contents, resolveDir: packed.app }
+  await build({ stdin, outfile, format: 'esm', bundle: true, platform: 'node' })
+  const { stdout } = await exec(process.execPath, [outfile])
+  t.is(stdout, `${livePage()}\n`)
+})
+
+test('`npm pkg fix`, which `npm publish` advises, changes no manifest', async (t) => {
+  for (const source of [root, join(packed.app, 'node_modules/hearsay')]) {
+    const cwd = mkdtempSync(join(folder, 'fix-'))
+    const before = readFileSync(join(source, 'package.json'), 'utf8')
+    writeFileSync(join(cwd, 'package.json'), before)
+    await must([...tools.npm, 'pkg', 'fix'], { cwd })
+    t.is(readFileSync(join(cwd, 'package.json'), 'utf8'), before)
   }
 })
 

@@ -4,6 +4,7 @@
 // an ES module.
 import { appendFileSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, posix } from 'node:path'
+import { brotliCompressSync } from 'node:zlib'
 import { build, transform } from 'esbuild'
 import { generate } from './generate.mjs'
 import { livePage, playgroundPage } from './pages.mjs'
@@ -103,6 +104,23 @@ const whole = {
   },
 }
 
+/**
+ * Puts the live page into the code, so that every bundle and traced deployment has it. It is compressed, because the package has
+ * the code twice.
+ *
+ * @type {import('esbuild').Plugin}
+ */
+const inlinePage = {
+  name: 'inline-page',
+  setup({ onLoad }) {
+    const packed = brotliCompressSync(livePage()).toString('base64')
+    onLoad({ filter: /[\\/]ts[\\/]operation[\\/]http[\\/]page-source\.ts$/ }, () => ({
+      contents: `import { brotliDecompressSync } from 'node:zlib'
+        export const pageSource = () => brotliDecompressSync(Buffer.from('${packed}', 'base64')).toString()`,
+    }))
+  },
+}
+
 /** @param {import('esbuild').BuildOptions} options */
 function bundle(options) {
   return build({
@@ -119,7 +137,7 @@ function bundle(options) {
     platform: 'node',
     target: 'node20.19',
     metafile: true,
-    plugins: [together],
+    plugins: [together, inlinePage],
     // `"sideEffects": false` in package.json is for the bundlers of users. Here it would undo the plugin.
     ignoreAnnotations: true,
     logLevel: 'warning',
@@ -139,7 +157,7 @@ if (code === 0) {
     outExtension: { '.js': '.bundle.js' },
     minify: true,
     keepNames: true,
-    plugins: [together, whole],
+    plugins: [together, whole, inlinePage],
   })
   // The bundler can split only ES modules, so each file is turned into CommonJS afterwards.
   const { metafile, outputFiles } = await bundle({
@@ -167,7 +185,6 @@ if (code === 0) {
     // Tools that compare declarations with code look for the exports at the beginning of a line.
     writeFileSync(path, code.replace(';__export(', ';\n__export('))
   }
-  writeFileSync(join(DIST, 'page.html'), livePage())
   writeFileSync(join(DIST, 'playground.html'), await playgroundPage(build))
   for (const name of entries) {
     // This code never runs. Tools that collect the files of a deployment read it, and find the binary through the loader.

@@ -8,7 +8,7 @@ import { ROOT } from './tools.mjs'
 const read = (path) => readFileSync(join(ROOT, 'ts', path), 'utf8')
 
 /**
- * Returns the live page. `ts/operation/http/page.ts` does the same when it runs from the sources.
+ * Returns the live page. `ts/operation/http/page-source.ts` does the same when it runs from the sources.
  *
  * @returns {string}
  */

@@ -1,9 +1,10 @@
-// For each tool the packages to install, the files of a small project, and the commands that must succeed there. Settings that a tool needs
-// are also in docs/production/toolchains.md.
+// For each tool the packages to install, the files of a small project, and the commands that must succeed there. A case with a `row` tests
+// that row of the table in docs/production/toolchains.md, with its settings and no others.
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { ROOT } from '../../../scripts/build/tools.mjs'
+import { settingsOf } from './table.mjs'
 
 const START = `  const cluster = await Cluster.start({ name: 'a' })
   let code
@@ -16,8 +17,37 @@ ${START}  expect(code).toBe('ERR_HEARSAY_KEY')
 `
 const byImport = "import { Cluster } from 'hearsay'\n"
 const byRequire = "const { Cluster } = require('hearsay')\n"
-const program = `Cluster.start().then((cluster) => cluster.stop()).then(() => console.log('stopped'))\n`
-const stopped = /^stopped$/m
+/** A function that starts a member, and returns the title of its live page. */
+const LIVE_PAGE = `async function livePage() {
+  const cluster = await Cluster.start()
+  const { url } = await cluster.listen({ port: 0 })
+  const html = await (await fetch(url)).text()
+  await cluster.stop()
+  return /<title>.*/.exec(html)?.[0] ?? html
+}
+`
+const program = `${LIVE_PAGE}livePage().then(console.log)\n`
+const served = /^<title>hearsay<\/title>$/m
+
+/** Runs a built server, and checks its response. The route `/live` responds with the result of `livePage`. */
+const request = (line, path = '/live', says = served) => ({
+  line: ['node', join(import.meta.dirname, 'request.mjs'), path, ...line],
+  says,
+})
+
+/** Checks that a bundle does not contain the library, and that it runs. */
+const runsExternal = (file) => [
+  { line: ['node', '-p', `fs.statSync('${file}').size < 10_000`], says: /^true$/m },
+  { line: ['node', file], says: served },
+]
+
+/** The usual ways in which a Jest test mocks `fs`. */
+const MOCKS = {
+  automatic: "jest.mock('fs')",
+  factory: "jest.mock('fs', () => ({ ...jest.requireActual('fs'), readFileSync: () => 'secret' }))",
+  spy: `beforeEach(() => { jest.spyOn(require('fs'), 'readFileSync').mockReturnValue('{"port":80}') })
+afterEach(() => jest.restoreAllMocks())`,
+}
 
 const TYPED = `import { Cluster, type Member } from 'hearsay'
 import { createTestCluster } from 'hearsay/testing'
@@ -55,6 +85,24 @@ function example(name) {
 const NEXT = ['next@16.5.2', 'react@19', 'react-dom@19']
 const NEXT_BUILD = { line: ['next', 'build'], env: { NEXT_TELEMETRY_DISABLED: '1' } }
 
+const NEXT_ROW = 'Next.js 16'
+const [, STANDALONE, NEXT_EXTERNAL] = settingsOf(NEXT_ROW)
+const NEXT_APP = {
+  'app/layout.js': 'export default ({ children }) => <html><body>{children}</body></html>\n',
+  // Turbopack analyses every module that a route imports.
+  'app/live/route.js': `${byImport}import * as cache from 'hearsay/cache'
+import * as counters from 'hearsay/counters'
+import * as presence from 'hearsay/presence'
+globalThis.entries = [cache, counters, presence]
+export const dynamic = 'force-dynamic'
+${LIVE_PAGE}export const GET = async () => new Response(await livePage())
+`,
+}
+
+const NITRO_ROW = 'Nitro 2, Nuxt'
+const NITRO_ROUTE = `${byImport}${LIVE_PAGE}export default defineEventHandler(livePage)\n`
+const NITRO_SERVER = ['--copy', '.output', 'server/index.mjs']
+
 /** A case that builds an example for Next.js, and runs two instances of it. */
 const nextExample = (name, says) => ({
   packages: NEXT,
@@ -72,6 +120,7 @@ function typescript(version, more = [], flags = []) {
     ...more,
   ]
   return {
+    row: 'TypeScript 5.0 to 7',
     packages: [`typescript@${version}`, '@types/node@20'],
     files: { 'a.ts': TYPED, 'a.mts': TYPED, 'a.cts': TYPED },
     runs: resolutions.map(([module, resolution, ...files]) => ({
@@ -82,19 +131,35 @@ function typescript(version, more = [], flags = []) {
 /** TypeScript 6 and later refuse to compile single files below a folder with a tsconfig.json. */
 const ALONE = ['--ignoreConfig']
 const NODE10 = ['commonjs', 'node10', 'a.ts']
+/** TypeScript has this since 5.4. */
+const PRESERVE = ['preserve', 'bundler', 'a.ts']
+/** TypeScript 7 has no `node10`. */
+const COMMONJS = ['commonjs', 'bundler', 'a.ts']
 
+const TEST_RUNNERS = 'Jest 30, ts-jest, Vitest 3'
+const UNCONFIGURED = 'tsx, Vite `build --ssr`'
+const WEBPACK_ROW = "webpack 5, `target: 'node'`"
 const webpack = ['webpack', '--mode', 'production', '--target', 'node', '--entry', './a.mjs']
 
 /**
- * @type {Record<string, { packages: string[], installsItself?: boolean, files: Record<string, string>, runs: { line: string[], says?: RegExp, env?: object }[] }>}
+ * @type {Record<string, { row?: string, packages: string[], node?: number, installsItself?: boolean, files: Record<string, string>, runs: { line: string[], says?: RegExp, env?: object }[] }>}
  */
 export const CASES = {
   jest: {
+    row: TEST_RUNNERS,
     packages: ['jest@30.5.2'],
     files: { 'a.test.js': byRequire + TEST },
     runs: [{ line: ['jest'], says: /1 passed/ }],
   },
+  'jest-mocks-fs': {
+    packages: ['jest@30.5.2'],
+    files: Object.fromEntries(
+      Object.entries(MOCKS).map(([name, mock]) => [`${name}.test.js`, `${mock}\n${byRequire}${TEST}`]),
+    ),
+    runs: [{ line: ['jest', '--runInBand'], says: /Tests: +3 passed/ }],
+  },
   'jest-esm': {
+    row: TEST_RUNNERS,
     packages: ['jest@30.5.2'],
     files: { 'a.test.mjs': byImport + TEST },
     runs: [
@@ -106,6 +171,7 @@ export const CASES = {
     ],
   },
   'ts-jest': {
+    row: TEST_RUNNERS,
     packages: ['jest@30.5.2', 'ts-jest@29', 'typescript@5.9.3', '@types/jest@30', '@types/node@20'],
     files: {
       'a.test.ts':
@@ -117,6 +183,7 @@ export const CASES = {
     runs: [{ line: ['jest'], says: /1 passed/ }],
   },
   vitest: {
+    row: TEST_RUNNERS,
     packages: ['vitest@3.2.7'],
     files: { 'a.test.mjs': `import { expect, test } from 'vitest'\n${byImport}${TEST}` },
     runs: ['forks', 'threads', 'vmThreads', 'vmForks'].map((pool) => ({
@@ -125,46 +192,51 @@ export const CASES = {
     })),
   },
   'typescript-5.0': typescript('5.0.4', [NODE10]),
-  'typescript-5.5': typescript('5.5.4', [NODE10]),
-  'typescript-5.9': typescript('5.9.3', [NODE10]),
-  'typescript-6': typescript('6.0.3', [[...NODE10, '--ignoreDeprecations', '6.0']], ALONE),
-  'typescript-7': typescript('7.0.2', [], ALONE),
+  'typescript-5.5': typescript('5.5.4', [NODE10, PRESERVE]),
+  'typescript-5.9': typescript('5.9.3', [NODE10, PRESERVE]),
+  'typescript-6': typescript('6.0.3', [[...NODE10, '--ignoreDeprecations', '6.0'], PRESERVE], ALONE),
+  'typescript-7': typescript('7.0.2', [COMMONJS, PRESERVE], ALONE),
   tsx: {
+    row: UNCONFIGURED,
     packages: ['tsx@4'],
     files: { 'a.mts': byImport + program, 'a.cts': byImport + program },
     runs: [
-      { line: ['tsx', 'a.mts'], says: stopped },
-      { line: ['tsx', 'a.cts'], says: stopped },
+      { line: ['tsx', 'a.mts'], says: served },
+      { line: ['tsx', 'a.cts'], says: served },
     ],
   },
   esbuild: {
+    row: 'esbuild',
     packages: ['esbuild@0.28.2'],
     files: { 'a.mjs': byImport + program },
     runs: ['esm mjs', 'cjs cjs'].flatMap((pair) => {
       const [format, end] = pair.split(' ')
-      const out = `out/a.${end}`
+      const [whole, less] = [`out/whole.${end}`, `out/less.${end}`]
+      const esbuild = ['esbuild', 'a.mjs', '--bundle', '--platform=node', `--format=${format}`]
       return [
-        {
-          line: ['esbuild', 'a.mjs', '--bundle', '--platform=node', `--format=${format}`, `--outfile=${out}`],
-        },
-        { line: ['node', out], says: stopped },
+        { line: [...esbuild, `--outfile=${whole}`] },
+        { line: ['node', whole], says: served },
+        { line: [...esbuild, ...settingsOf('esbuild'), `--outfile=${less}`] },
+        ...runsExternal(less),
       ]
     }),
   },
   webpack: {
+    row: WEBPACK_ROW,
     packages: ['webpack@5.113.0', 'webpack-cli@7.3.3'],
     files: {
       'a.mjs': byImport + program,
-      'external.config.cjs': "module.exports = { externals: { hearsay: 'commonjs hearsay' } }\n",
+      'external.config.cjs': `module.exports = { ${settingsOf(WEBPACK_ROW)} }\n`,
     },
     runs: [
       { line: [...webpack, '-o', 'out/whole'], says: /compiled successfully/ },
-      { line: ['node', 'out/whole/main.js'], says: stopped },
+      { line: ['node', 'out/whole/main.js'], says: served },
       { line: [...webpack, '-o', 'out/less', '-c', 'external.config.cjs'], says: /compiled successfully/ },
-      { line: ['node', 'out/less/main.js'], says: stopped },
+      ...runsExternal('out/less/main.js'),
     ],
   },
   rollup: {
+    row: 'Rollup 4',
     packages: ['rollup@4', '@rollup/plugin-node-resolve@16', '@rollup/plugin-commonjs@28'],
     files: {
       'a.mjs': byImport + program,
@@ -172,13 +244,37 @@ export const CASES = {
 import resolve from '@rollup/plugin-node-resolve'
 export default { input: 'a.mjs', output: { file: 'out/a.mjs' }, plugins: [resolve({ preferBuiltins: true }), commonjs()] }
 `,
+      'external.config.mjs': `import config from './rollup.config.mjs'
+export default { ...config, ${settingsOf('Rollup 4')} }
+`,
     },
-    runs: [{ line: ['rollup', '-c'] }, { line: ['node', 'out/a.mjs'], says: stopped }],
+    runs: [
+      { line: ['rollup', '-c'] },
+      { line: ['node', 'out/a.mjs'], says: served },
+      { line: ['rollup', '-c', 'external.config.mjs'] },
+      ...runsExternal('out/a.mjs'),
+    ],
   },
   'vite-ssr': {
+    row: UNCONFIGURED,
     packages: ['vite@7'],
     files: { 'a.mjs': byImport + program },
-    runs: [{ line: ['vite', 'build', '--ssr', 'a.mjs'] }, { line: ['node', 'dist/a.mjs'], says: stopped }],
+    runs: [{ line: ['vite', 'build', '--ssr', 'a.mjs'] }, { line: ['node', 'dist/a.mjs'], says: served }],
+  },
+  'next-start': {
+    row: NEXT_ROW,
+    packages: NEXT,
+    files: NEXT_APP,
+    runs: [
+      NEXT_BUILD,
+      request(['--', 'node_modules/next/dist/bin/next', 'start', '--hostname', '127.0.0.1']),
+    ],
+  },
+  'next-external': {
+    row: NEXT_ROW,
+    packages: NEXT,
+    files: { ...NEXT_APP, 'next.config.mjs': `export default { ${STANDALONE}, ${NEXT_EXTERNAL} }\n` },
+    runs: [NEXT_BUILD, request(['--copy', '.next/standalone', 'server.js'])],
   },
   next: {
     packages: NEXT,
@@ -232,33 +328,42 @@ ${START}console.log(code)
     },
     runs: [NEXT_BUILD, { line: ['node', 'copied.mjs'], says: /ERR_HEARSAY_KEY/ }],
   },
-  // The output is copied away from node_modules, as a Dockerfile does it.
   nitro: {
+    row: NITRO_ROW,
     packages: ['nitropack@2.14.0'],
     files: {
-      'nitro.config.mjs': "export default { compatibilityDate: '2025-01-01' }\n",
-      'plugins/storage.mjs': `${byImport}import { hearsayDriver } from 'hearsay/unstorage'
-import { defineNitroPlugin, useStorage } from 'nitropack/runtime'
-export default defineNitroPlugin(async () => {
+      'routes/live.mjs': NITRO_ROUTE,
+      'routes/stored.mjs': `${byImport}import { hearsayDriver } from 'hearsay/unstorage'
+export default defineEventHandler(async () => {
   useStorage().mount('shared', hearsayDriver({ cluster: Cluster.start() }))
-  await useStorage('shared').setItem('state', 'stopped')
-  console.log(await useStorage('shared').getItem('state'))
-  process.exit(0)
+  await useStorage('shared').setItem('state', 'stored')
+  return useStorage('shared').getItem('state')
 })
 `,
-      'copied.mjs': `import { execFileSync } from 'node:child_process'
-import { cpSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { freePort } from ${JSON.stringify(new URL('../../support/ports.mjs', import.meta.url))}
-const cwd = mkdtempSync(join(tmpdir(), 'hearsay-output-'))
-process.on('exit', () => rmSync(cwd, { recursive: true }))
-cpSync('.output', cwd, { recursive: true, dereference: true })
-const env = { ...process.env, HOST: '127.0.0.1', NITRO_PORT: await freePort() }
-execFileSync(process.execPath, ['server/index.mjs'], { cwd, env, stdio: 'inherit' })
-`,
     },
-    runs: [{ line: ['nitro', 'build'] }, { line: ['node', 'copied.mjs'], says: stopped }],
+    runs: [
+      { line: ['nitro', 'build'] },
+      request(NITRO_SERVER),
+      request(NITRO_SERVER, '/stored', /^stored$/m),
+    ],
+  },
+  nuxt: {
+    row: NITRO_ROW,
+    packages: ['nuxt@4.7.1'],
+    node: 24,
+    files: { 'server/routes/live.mjs': NITRO_ROUTE },
+    runs: [{ line: ['nuxt', 'build'], env: { NUXT_TELEMETRY_DISABLED: '1' } }, request(NITRO_SERVER)],
+  },
+  'nitro-3': {
+    row: 'Nitro 3',
+    packages: ['nitro@3.0.261103-rc', 'rolldown@1'],
+    node: 24,
+    files: {
+      // Without `serverDir`, Nitro 3 looks for no routes.
+      'nitro.config.mjs': `export default { serverDir: './', ${settingsOf('Nitro 3')[0]} }\n`,
+      'routes/live.mjs': `import { defineEventHandler } from 'nitro/h3'\n${NITRO_ROUTE}`,
+    },
+    runs: [{ line: ['nitro', 'build'] }, request(NITRO_SERVER)],
   },
   'next-tags': nextExample('next', /no instance serves the old price/),
   'next-cache': nextExample('next-cache', /both instances share what one has rendered/),
@@ -272,8 +377,8 @@ execFileSync(process.execPath, ['server/index.mjs'], { cwd, env, stdio: 'inherit
       {
         line: ['npm', 'install', '--no-audit', '--no-fund', '--allow-git=root', `git+${pathToFileURL(ROOT)}`],
       },
-      { line: ['node', 'a.mjs'], says: stopped },
-      { line: ['node', 'a.cjs'], says: stopped },
+      { line: ['node', 'a.mjs'], says: served },
+      { line: ['node', 'a.cjs'], says: served },
     ],
   },
 }

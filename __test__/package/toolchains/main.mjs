@@ -7,6 +7,7 @@ import { delimiter, dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { setup } from '../../../scripts/build/setup.mjs'
 import { installPackages, ROOT, run, tally, temporary, tools } from '../../../scripts/build/tools.mjs'
+import { nodeFor } from '../../system/deployed/project.mjs'
 import { install } from '../packed.mjs'
 import { CASES } from './cases.mjs'
 
@@ -50,17 +51,22 @@ function forPlatform(line) {
   return line[0] === 'npm' ? [...tools.npm, ...line.slice(1)] : [...tools.npm, 'exec', '--no', '--', ...line]
 }
 
+/** Replaces the library's name in imports and in the settings of tools. */
+const renamed = (text, name) =>
+  text
+    .replaceAll(/(?<='|'commonjs |--external:)hearsay(?=['/]|$)/g, name)
+    .replace('{ hearsay:', `{ '${name}':`)
+
 /** Runs the commands of a case. Throws if one fails or says something else. */
-async function attempt(project, { files, runs }, importedAs) {
+async function attempt(project, { files, runs, node }, importedAs) {
   for (const [name, text] of Object.entries(files)) {
     mkdirSync(dirname(join(project, name)), { recursive: true })
-    writeFileSync(join(project, name), text.replaceAll(/(?<=')hearsay(?=['/])/g, importedAs))
+    writeFileSync(join(project, name), renamed(text, importedAs))
   }
-  const PATH = [join(project, 'node_modules', '.bin'), dirname(process.execPath), process.env.PATH].join(
-    delimiter,
-  )
+  const execPath = await nodeFor(CACHE, node)
+  const PATH = [join(project, 'node_modules', '.bin'), dirname(execPath), process.env.PATH].join(delimiter)
   for (const { line, says, env } of runs) {
-    const { code, output } = await run(forPlatform(line), {
+    const { code, output } = await run(forPlatform(line.map((word) => renamed(word, importedAs))), {
       cwd: project,
       quiet: true,
       env: { ...env, PATH },

@@ -1,33 +1,18 @@
-import { readFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
-import { createRequire } from 'node:module'
-import { attempt } from '../../common/errors.js'
 import { pageHeaders } from './page-headers.js'
-import { HttpError, sendText } from './reply.js'
+import { pageSource } from './page-source.js'
+import { sendText } from './reply.js'
 
 interface Page {
   readonly html: Buffer
   readonly headers: Readonly<Record<string, string>>
 }
 
-// Read the file now, because a deployment can remove it while this process runs. A request reports a failure.
-let page: Page | undefined = attempt(loadPage)
+let page: Page | undefined
 
-/** Reads the live web page's HTML file. */
 function loadPage(): Page {
-  try {
-    const path = createRequire(import.meta.url).resolve('./page.html')
-    // Only the source of the page refers to another file. `scripts/build/pages.mjs` inlines it for the package.
-    const text = readFileSync(path, 'utf8').replace(/<script src="([\w-]+\.js)">/, (_, name: string) => {
-      return `<script>${readFileSync(path.replace(/page\.html$/, name), 'utf8').replace(/^export /m, '')}`
-    })
-    const html = Buffer.from(text)
-    return { html, headers: pageHeaders(html) }
-  } catch (cause) {
-    const message =
-      'page.html was not found: copy it from hearsay next to your bundle, or exclude hearsay from the bundle'
-    throw new HttpError(500, `${message} (${cause instanceof Error ? cause.message : cause})`)
-  }
+  const html = Buffer.from(pageSource())
+  return { html, headers: pageHeaders(html) }
 }
 
 /**
