@@ -60,25 +60,38 @@ function loadAddon(): typeof Binding {
     const text = explainLoadFailure(currentPlatform(libc), cause, attempt(builtPlatforms))
     throw new HearsayError('ERR_HEARSAY_ADDON', text, { cause })
   }
+  // NAPI_RS_NATIVE_LIBRARY_PATH may be meant for another addon.
+  if (typeof addon.nativeVersion !== 'function') {
+    const text = "the loaded native addon is not hearsay's; set HEARSAY_ADDON_PATH to hearsay's binary"
+    throw new HearsayError('ERR_HEARSAY_ADDON', text)
+  }
   const found = addon.nativeVersion()
   if (found === version()) return addon
   const text = `the native addon is version ${found}, hearsay is ${version()}; reinstall`
   throw new HearsayError('ERR_HEARSAY_ADDON', text)
 }
 
-/** Loads the binary through the package's loader, or directly if a bundle runs without the package. */
+/** Loads the binary that the environment names, or else that of the installed package. */
 function requireAddon(libc: Libc | null): typeof Binding {
+  const ownPath = process.env.HEARSAY_ADDON_PATH?.trim()
+  if (ownPath) return requireBinary(ownPath, 'HEARSAY_ADDON_PATH')
   const root = findInstallation()
   if (root !== undefined) {
     const require = Module.createRequire(join(root, 'dist', 'index.cjs'))
     return loadMusl(require, libc) ?? (require('../native/hearsay.cjs') as typeof Binding)
   }
-  const path = process.env.NAPI_RS_NATIVE_LIBRARY_PATH
-  if (!path) throw new HearsayError('ERR_HEARSAY_ADDON', explainBundled(runningFile()))
+  // The package's loader reads this variable, but a bundle without the package has no loader.
+  const sharedPath = process.env.NAPI_RS_NATIVE_LIBRARY_PATH
+  if (sharedPath) return requireBinary(sharedPath, 'NAPI_RS_NATIVE_LIBRARY_PATH')
+  throw new HearsayError('ERR_HEARSAY_ADDON', explainBundled(runningFile()))
+}
+
+/** Loads the binary at the `path` that `variable` holds. A relative path starts at the working directory. */
+function requireBinary(path: string, variable: string): typeof Binding {
   try {
     return Module.createRequire(process.execPath)(resolve(path)) as typeof Binding
   } catch (cause) {
-    const text = `the native addon cannot be loaded from NAPI_RS_NATIVE_LIBRARY_PATH: ${causeMessages(cause).join('; ')}`
+    const text = `the native addon cannot be loaded from ${variable}: ${causeMessages(cause).join('; ')}`
     throw new HearsayError('ERR_HEARSAY_ADDON', text, { cause })
   }
 }

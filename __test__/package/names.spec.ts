@@ -8,8 +8,10 @@ import {
   readFileSync,
   realpathSync,
   rmSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs'
+import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -93,25 +95,55 @@ for (const alias of [SCOPED, 'hearsay', 'cluster-library']) {
   })
 }
 
-test.serial('a bundle without the package loads the binary in NAPI_RS_NATIVE_LIBRARY_PATH', async (t) => {
+const START = `import { Cluster } from 'hearsay'
+  Cluster.start().then((cluster) => cluster.stop().then(() => console.log('started')), (error) => console.log(error.code, error.message))`
+
+/** Makes a directory with `hearsay.node` and the bundles `app.mjs` and `app.cjs`, but without the package. */
+async function shipBundles(t: ExecutionContext): Promise<string> {
   const cwd = directory(t)
-  const script = `import { Cluster } from 'hearsay'
-    Cluster.start().then((cluster) => cluster.stop().then(() => console.log('started')), (error) => console.log(error.code, error.message))`
   const binary = readdirSync(join(root, 'native')).find((file) => file.endsWith('.node')) ?? ''
   copyFileSync(join(root, 'native', binary), join(cwd, 'hearsay.node'))
-  writeFileSync(join(cwd, 'app.mjs'), await bundle(script, root, 'esm'))
-  writeFileSync(join(cwd, 'app.cjs'), await bundle(script, root, 'cjs'))
-  const run = async (file: string, path: string) =>
-    (
-      await exec(process.execPath, [file], {
-        cwd,
-        env: { ...process.env, NAPI_RS_NATIVE_LIBRARY_PATH: path },
-      })
-    ).stdout
-  t.is(await run('app.mjs', join(cwd, 'hearsay.node')), 'started\n')
-  t.is(await run('app.cjs', 'hearsay.node'), 'started\n')
-  t.regex(
-    await run('app.mjs', 'missing.node'),
-    /^ERR_HEARSAY_ADDON .*NAPI_RS_NATIVE_LIBRARY_PATH.*missing\.node/,
+  writeFileSync(join(cwd, 'app.mjs'), await bundle(START, root, 'esm'))
+  writeFileSync(join(cwd, 'app.cjs'), await bundle(START, root, 'cjs'))
+  return cwd
+}
+
+const outputOf = async (cwd: string, args: string[], env: NodeJS.ProcessEnv): Promise<string> =>
+  (await exec(process.execPath, args, { cwd, env: { ...process.env, ...env } })).stdout
+
+for (const variable of ['HEARSAY_ADDON_PATH', 'NAPI_RS_NATIVE_LIBRARY_PATH']) {
+  test.serial(`a bundle without the package loads the binary in ${variable}`, async (t) => {
+    const cwd = await shipBundles(t)
+    const run = (file: string, path: string) => outputOf(cwd, [file], { [variable]: path })
+    t.is(await run('app.mjs', join(cwd, 'hearsay.node')), 'started\n')
+    t.is(await run('app.cjs', 'hearsay.node'), 'started\n')
+    t.regex(
+      await run('app.mjs', 'missing.node'),
+      new RegExp(`^ERR_HEARSAY_ADDON .*${variable}.*missing\\.node`),
+    )
+  })
+}
+
+test.serial('the variable that a bundle advises leaves other addons of napi-rs alone', async (t) => {
+  const cwd = await shipBundles(t)
+  const [, advised = ''] = /or set (\w+) to its binary/.exec(await outputOf(cwd, ['app.cjs'], {})) ?? []
+  const other = JSON.stringify(createRequire(import.meta.url).resolve('@oxc-node/core'))
+  const script = `console.log(typeof require(${other}).transform); require('./app.cjs')`
+  t.is(
+    await outputOf(cwd, ['--eval', script], { [advised]: join(cwd, 'hearsay.node') }),
+    'function\nstarted\n',
   )
+})
+
+test.serial('HEARSAY_ADDON_PATH wins over the package and over a variable for another addon', async (t) => {
+  const cwd = await shipBundles(t)
+  mkdirSync(join(cwd, 'node_modules'))
+  symlinkSync(root, join(cwd, 'node_modules/hearsay'), 'junction')
+  writeFileSync(join(cwd, 'installed.mjs'), START)
+  writeFileSync(join(cwd, 'other.cjs'), '')
+  const shared = { NAPI_RS_NATIVE_LIBRARY_PATH: join(cwd, 'other.cjs') }
+  const run = (env: NodeJS.ProcessEnv) => outputOf(cwd, ['installed.mjs'], env)
+  t.regex(await run(shared), /^ERR_HEARSAY_ADDON .*not hearsay's; set HEARSAY_ADDON_PATH/)
+  t.is(await run({ ...shared, HEARSAY_ADDON_PATH: 'hearsay.node\n' }), 'started\n')
+  t.regex(await run({ HEARSAY_ADDON_PATH: 'missing.node' }), /^ERR_HEARSAY_ADDON .*missing\.node/)
 })

@@ -122,5 +122,5 @@ export function explainLoadFailure(
 /** Explains why hearsay cannot load its addon from inside `bundle`, and how to fix that. */
 export function explainBundled(bundle: string | undefined): string {
   const where = bundle === undefined ? 'a bundle' : bundle
-  return `the native addon cannot be loaded: hearsay was bundled into ${where}, and a bundle cannot hold a native addon. Leave hearsay out of the bundle (esbuild --external:hearsay; webpack externals: { hearsay: 'commonjs hearsay' }; Rollup and Vite external: ['hearsay']; Next.js serverExternalPackages: ['hearsay']; Nitro 3 traceDeps: ['hearsay']) and install it where the program runs, or set NAPI_RS_NATIVE_LIBRARY_PATH to its binary`
+  return `the native addon cannot be loaded: hearsay was bundled into ${where}, and a bundle cannot hold a native addon. Leave hearsay out of the bundle (esbuild --external:hearsay; webpack externals: { hearsay: 'commonjs hearsay' }; Rollup and Vite external: ['hearsay']; Next.js serverExternalPackages: ['hearsay']; Nitro 3 traceDeps: ['hearsay']) and install it where the program runs, or set HEARSAY_ADDON_PATH to its binary`
 }
