@@ -195,10 +195,10 @@ if (code === 0) {
     const traced = name === 'integrations/next' ? "require('hearsay')" : files.join(', ')
     appendFileSync(join(DIST, `${name}.cjs`), `0 && (${traced})\n`)
     // Nitro resolves the package as a bundler does, but only copies what that file refers to, and Node.js then loads the other one. Bundlers
-    // do not follow a computed path.
+    // do not follow a computed path, except Turbopack, which would reach the binary and fail.
     appendFileSync(
       join(DIST, `${name}.bundle.js`),
-      `0 && import(/* @vite-ignore */ './' + '${posix.basename(name)}.js')\n`,
+      `0 && import(/* @vite-ignore */ /* turbopackIgnore: true */ './' + '${posix.basename(name)}.js')\n`,
     )
     const names = metafile?.outputs[`dist/${name}.cjs`]?.exports ?? []
     const named = names.map((one) => (one === 'default' ? defaultOf(name) : one)).join(', ')

@@ -87,20 +87,20 @@ const NEXT_BUILD = { line: ['next', 'build'], env: { NEXT_TELEMETRY_DISABLED: '1
 
 const NEXT_ROW = 'Next.js 16'
 const [, STANDALONE, NEXT_EXTERNAL] = settingsOf(NEXT_ROW)
+/** The entries that a route can import without another library. */
+const ENTRIES = ['', '/cache', '/counters', '/presence', '/pubsub', '/next'].map((path) => `hearsay${path}`)
 const NEXT_APP = {
   'app/layout.js': 'export default ({ children }) => <html><body>{children}</body></html>\n',
-  // Turbopack analyses every module that a route imports.
-  'app/live/route.js': `${byImport}import * as cache from 'hearsay/cache'
-import * as counters from 'hearsay/counters'
-import * as presence from 'hearsay/presence'
-globalThis.entries = [cache, counters, presence]
+  // Turbopack analyses more of an entry if it is imported as a whole, or required.
+  'app/live/route.js': `${byImport}${ENTRIES.map((name, i) => `import * as entry${i} from '${name}'`).join('\n')}
+globalThis.entries = [${ENTRIES.map((name, i) => `entry${i}, require('${name}')`)}]
 export const dynamic = 'force-dynamic'
 ${LIVE_PAGE}export const GET = async () => new Response(await livePage())
 `,
 }
 
 const NITRO_ROW = 'Nitro 2, Nuxt'
-const NITRO_ROUTE = `${byImport}${LIVE_PAGE}export default defineEventHandler(livePage)\n`
+const NITRO_ROUTE = `${byImport}${LIVE_PAGE}export default livePage\n`
 const NITRO_SERVER = ['--copy', '.output', 'server/index.mjs']
 
 /** A case that builds an example for Next.js, and runs two instances of it. */
@@ -334,11 +334,12 @@ ${START}console.log(code)
     files: {
       'routes/live.mjs': NITRO_ROUTE,
       'routes/stored.mjs': `${byImport}import { hearsayDriver } from 'hearsay/unstorage'
-export default defineEventHandler(async () => {
+import { useStorage } from 'nitropack/runtime'
+export default async () => {
   useStorage().mount('shared', hearsayDriver({ cluster: Cluster.start() }))
   await useStorage('shared').setItem('state', 'stored')
   return useStorage('shared').getItem('state')
-})
+}
 `,
     },
     runs: [
@@ -361,7 +362,7 @@ export default defineEventHandler(async () => {
     files: {
       // Without `serverDir`, Nitro 3 looks for no routes.
       'nitro.config.mjs': `export default { serverDir: './', ${settingsOf('Nitro 3')[0]} }\n`,
-      'routes/live.mjs': `import { defineEventHandler } from 'nitro/h3'\n${NITRO_ROUTE}`,
+      'routes/live.mjs': NITRO_ROUTE,
     },
     runs: [{ line: ['nitro', 'build'] }, request(NITRO_SERVER)],
   },
