@@ -62,7 +62,8 @@ function imports({ name, text }: { name: string; text: string }): { from: string
 test('only native.ts loads the binding, and only the listed files call it', (t) => {
   for (const { name, text } of sources) {
     if (name === 'native.ts') continue
-    t.notRegex(text, /hearsay\.cjs/, name)
+    // Resolving the loader's path does not load it.
+    t.notRegex(text, /(?<!\.resolve\('\.\/native\/)hearsay\.cjs/, name)
     const calls = imports({ name, text }).some(({ from, typeOnly }) => from === 'native.ts' && !typeOnly)
     t.is(calls, CALLERS.includes(name), name)
   }
