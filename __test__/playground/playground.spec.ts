@@ -2,15 +2,17 @@
 import test, { type ExecutionContext } from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import type { Cluster } from '../../ts/index.js'
-import { KEYS_MAX, MEMBERS_MAX } from '../../ts/playground/model.js'
+import { Experiment } from '../../ts/playground/experiment.js'
+import { type Action, KEYS_MAX, MEMBERS_MAX, type Settings } from '../../ts/playground/model.js'
 import { servePlayground } from '../../ts/playground/server.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { ask } from '../support/http.js'
 import { until } from '../support/until.js'
 
-async function serve(t: ExecutionContext, members: number) {
+async function serve(t: ExecutionContext, members: number, openingMembers = members) {
   t.timeout(300_000)
-  const { url, playground, close } = await servePlayground({ port: 0, members, html: Buffer.from('<p>page') })
+  const html = Buffer.from('<p>page')
+  const { url, playground, close } = await servePlayground({ port: 0, members, openingMembers, html })
   t.teardown(close)
   const port = Number(new URL(url).port)
   const post = async (body: unknown, headers: Record<string, string> = {}): Promise<string> => {
@@ -20,6 +22,22 @@ async function serve(t: ExecutionContext, members: number) {
   }
   return { url, port, playground, post }
 }
+
+/** Calls `listener` whenever a restart begins, until the end of the test. */
+function onRestart(t: ExecutionContext, listener: (settings: Settings) => void): void {
+  const { start } = Experiment
+  Experiment.start = (count, settings, comparison) => {
+    listener(settings)
+    return start(count, settings, comparison)
+  }
+  t.teardown(() => {
+    Experiment.start = start
+  })
+}
+
+/** Fast rounds, and no repair that could overtake them. */
+const FAST = { intervalMs: 50, delayMs: 0, settleMs: 60_000 }
+const WRITE = { type: 'write', member: 'm1', key: 'a', value: 'b' } as const
 
 test.serial('only its own page on this machine can read or control the playground', async (t) => {
   const { url, port, playground, post } = await serve(t, 1)
@@ -221,4 +239,101 @@ test.serial('an action of the user stops a story', async (t) => {
   t.like(playground.view.stories.current, { id: 'failure', panel: 'detection' })
   await playground.act({ type: 'reset' })
   t.like(playground.view, { stories: { current: null }, cluster: { members: { length: 1 } } })
+})
+
+test.serial('the opening story plays only in an untouched playground, until any action', async (t) => {
+  const { playground, post } = await serve(t, 1, 3)
+  t.is(await post({ type: 'open' }), 'ok')
+  await until(() => playground.view.gossip.latest)
+  t.like(playground.view.gossip.latest, { members: 3, settings: { mode: 'push-pull' } })
+  // A second page neither restarts nor stops it.
+  const story = playground.view.stories.current
+  await playground.act({ type: 'open' })
+  t.truthy(story)
+  t.is(playground.view.stories.current, story)
+  t.is(await post({ type: 'take-over' }), 'ok')
+  await playground.act({ type: 'open' })
+  t.is(playground.view.stories.current, null)
+  // Its first write has not waited for the gossip about the joins.
+  await until(() => playground.view.gossip.latest?.isFinished, { everyMs: 100 })
+  t.deepEqual(playground.view.gossip.byMode, [])
+
+  // The click that starts another story takes over too, and its two requests can overtake each other.
+  await playground.act({ type: 'story', id: 'failure' })
+  await playground.act({ type: 'take-over' })
+  t.like(playground.view.stories.current, { id: 'failure' })
+})
+
+test.serial('the bytes of a write are divided at its last arrival', async (t) => {
+  const { playground } = await serve(t, 3)
+  await playground.act({ type: 'configure', settings: { ...FAST, mode: 'push', fanout: 2, hotRounds: 10 } })
+  await playground.act({ ...WRITE, value: 'é'.repeat(100) })
+  await until(() => playground.view.gossip.byMode.length > 0)
+  const { latest, byMode } = playground.view.gossip
+  const { flights = [], receipts = [], bytes = 0 } = latest ?? {}
+  const late = flights.filter(({ sentMs }) => receipts.every(({ atMs }) => atMs < sentMs))
+  const lateBytes = late.reduce((sum, flight) => sum + flight.bytes, 0)
+  t.true(lateBytes > 0 && lateBytes < bytes)
+  t.like(byMode, [{ valueBytes: 200, bytes, bytesUntilAll: bytes - lateBytes }])
+  t.true(playground.view.log.some(({ text }) => text === `m1 wrote a = ${'é'.repeat(10)}… (200 B)`))
+})
+
+test.serial('a restart skips the waiting actions whose effect it would erase', async (t) => {
+  const { playground } = await serve(t, 2)
+  const steps: string[] = []
+  onRestart(t, ({ fanout }) => steps.push(`start with fanout ${fanout}`))
+  // The first restart stops this fleet. The second must follow in the same turn of the event loop.
+  const { fleet } = playground.experiment
+  const stop = fleet.stop.bind(fleet)
+  fleet.stop = () => stop().then(() => void setImmediate(() => steps.push('next turn')))
+
+  const clicks = [playground.act({ type: 'configure', settings: { ...FAST, fanout: 1 } })]
+  clicks.push(playground.act({ type: 'configure', settings: { threshold: 12 } }))
+  for (let fanout = 2; fanout <= 16; fanout++)
+    clicks.push(playground.act(WRITE), playground.act({ type: 'configure', settings: { fanout } }))
+  await Promise.all([...clicks, playground.act({ ...WRITE, key: 'last' })])
+  t.deepEqual(steps, ['start with fanout 1', 'start with fanout 16', 'next turn'])
+  t.like(playground.experiment.settings, { ...FAST, threshold: 12, fanout: 16 })
+  t.deepEqual(playground.experiment.fleet.node('m1').cluster.state.keys(), ['last'])
+
+  steps.length = 0
+  await Promise.all(Array.from({ length: 6 }, () => playground.act({ type: 'reset' })))
+  t.is(steps.length, 2)
+})
+
+test.serial('no action is skipped whose effect outlasts the later ones', async (t) => {
+  const { playground } = await serve(t, 1)
+  const actAll = (...actions: Action[]) => Promise.all(actions.map((action) => playground.act(action)))
+  const configure = (settings: Partial<Settings>): Action => ({ type: 'configure', settings })
+  // Neither a change of the network nor a repeated choice restarts the members.
+  await actAll(
+    configure(FAST),
+    { type: 'add' },
+    configure({ fanout: 2 }),
+    WRITE,
+    configure({ fanout: 2, delayMs: 1 }),
+  )
+  t.like(playground.experiment, { settings: { fanout: 2, delayMs: 1 }, members: { length: 2 } })
+  t.true(playground.experiment.fleet.node('m1').cluster.state.has('a'))
+
+  await actAll({ type: 'add' }, { type: 'reset' }, configure(FAST))
+  t.like(playground.experiment, { settings: { ...FAST, fanout: 3 }, members: { length: 1 } })
+
+  const heals = await Promise.allSettled(Array.from({ length: 18 }, () => playground.act({ type: 'heal' })))
+  t.like(heals.at(-1), { reason: { code: 'ERR_HEARSAY_BUSY' } })
+})
+
+test.serial('a reset and a story start with an empty comparison', async (t) => {
+  const { playground } = await serve(t, 2)
+  // The old cluster is still polled while the new one starts.
+  onRestart(t, () => playground.experiment.poll())
+  for (const action of [{ type: 'reset' }, { type: 'story', id: 'failure' }] as const) {
+    await playground.act({ type: 'configure', settings: { ...FAST, mode: 'push' } })
+    await playground.act(WRITE)
+    await until(() => playground.view.gossip.byMode.length === 1)
+    const old = playground.experiment
+    await playground.act(action)
+    await until(() => playground.experiment !== old)
+    t.deepEqual(playground.view.gossip.byMode, [], action.type)
+  }
 })

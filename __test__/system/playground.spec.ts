@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import ava, { type ExecutionContext } from 'ava'
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
 import { nativeOf } from '../../ts/addon/natives.js'
-import { STYLES } from '../../ts/playground/model.js'
+import { STYLES, type View } from '../../ts/playground/model.js'
 import { servePlayground } from '../../ts/playground/server.js'
 import { STORIES } from '../../ts/playground/stories.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
@@ -25,12 +25,23 @@ ava.before(async () => {
 })
 ava.after.always(() => browser?.close())
 
-/** Opens a playground until the end of the test. */
-async function open(t: ExecutionContext, members = 5, options: BrowserContextOptions = {}) {
+/** Opens a playground until the end of the test. It plays no opening story, unless that is given a size. */
+async function open(
+  t: ExecutionContext,
+  members = 5,
+  options: BrowserContextOptions = {},
+  openingMembers?: number,
+) {
   t.timeout(900_000)
   const html = readFileSync(join(root, 'dist/playground.html'))
-  const { url, playground, close } = await servePlayground({ port: 0, members, html })
+  const { url, playground, close } = await servePlayground({
+    port: 0,
+    members,
+    html,
+    ...(openingMembers && { openingMembers }),
+  })
   t.teardown(close)
+  if (openingMembers === undefined) await playground.act({ type: 'take-over' })
   const page = await (browser as Browser).newPage({ viewport: { width: 1_280, height: 800 }, ...options })
   t.teardown(() => page.close())
   page.setDefaultTimeout(180_000)
@@ -131,6 +142,12 @@ serial('the drawn messages of each gossip style are those that the members count
     t.is(copies, sum(drawnOf(...COPIES)), style)
     t.is(sum((await textsOf(page, '.packets td:nth-child(2)')).map(numberIn)), drawn.length, style)
     t.is(sum((await textsOf(page, '.packets td:nth-child(3)')).map(numberIn)), bytes as number, style)
+    if (style === 'pull') {
+      const { bytesUntilAll = 0 } = playground.view.gossip.latest ?? {}
+      const row = page.locator('.costs tr', { hasText: /^pull/ })
+      const costs = (await row.locator('td').allTextContents()).map(numberIn)
+      t.deepEqual(costs, [style.length, copies, bytesUntilAll, (bytes as number) - bytesUntilAll])
+    }
     t.true((bytes as number) <= sum(counted(({ traffic }) => traffic.bytesSent)), style)
   }
 
@@ -145,6 +162,60 @@ serial('the drawn messages of each gossip style are those that the members count
   await page.getByRole('button', { name: /^m1: killed/ }).waitFor()
   t.is(await page.evaluate('document.activeElement.id'), 'kill')
   t.deepEqual(errors, [])
+})
+
+serial('the page opens on gossip in motion, until any click or key', async (t) => {
+  for (const takeOver of [
+    (page: Page) => page.getByRole('tab', { name: 'Traffic' }).click(),
+    (page: Page) => page.keyboard.press('Tab'),
+  ]) {
+    const { page, playground, errors } = await open(t, 1, {}, 6)
+    await page.locator('.flight').first().waitFor({ state: 'attached' })
+    t.like(playground.view.gossip.latest, { members: 6, settings: { mode: 'push-pull' } })
+    await takeOver(page)
+    await until(() => playground.view.stories.current === null)
+    t.deepEqual(errors, [])
+    await page.close()
+  }
+})
+
+serial('with reduced motion, the page opens still', async (t) => {
+  const { page, playground } = await open(t, 2, { reducedMotion: 'reduce' }, 6)
+  await page.locator('[data-member=m2]').waitFor()
+  // No action has arrived if the opening story can still start.
+  t.is(playground.view.stories.current, null)
+  await playground.act({ type: 'open' })
+  t.not(playground.view.stories.current, null)
+})
+
+serial('on a phone, Write is directly below the cluster, and brings it into view', async (t) => {
+  // A browser's own bars leave about this much of the screen.
+  const { page } = await open(t, 2, { ...PHONE, viewport: { width: 390, height: 660 } })
+  await page.locator('[data-member=m2]').waitFor()
+  const write = page.getByRole('button', { name: 'Write', exact: true })
+  await write.evaluate((button) => button.scrollIntoView())
+  await write.click()
+  const [stage, button] = [await page.locator('#stage').boundingBox(), await write.boundingBox()]
+  const { y = -1, height = 0 } = stage ?? {}
+  const gap = (button?.y ?? 0) - y - height
+  t.true(Math.round(y) >= 0, `the cluster starts at ${y} px`)
+  t.true(gap >= 0 && gap < 20, `Write is ${gap} px below the cluster`)
+})
+
+serial('after a short split, the tab Merkle says why it has no repair to show', async (t) => {
+  const { page, playground } = await open(t, 2, PHONE)
+  const settings = { ...STYLES.push, ...PATIENT, hotRounds: 32, intervalMs: 100 }
+  await playground.act({ type: 'configure', settings })
+  await page.getByRole('tab', { name: 'Merkle' }).click()
+  await playground.act({ type: 'split' })
+  await playground.act({ type: 'heal' })
+  await page.locator('#trees').getByText('No key differed').waitFor()
+  await playground.act({ type: 'split' })
+  await playground.act({ type: 'write', member: 'm1', key: 'color', value: 'red' })
+  await playground.act({ type: 'heal' })
+  await page.locator('#trees').getByText('Gossip delivered the writes').waitFor()
+  await until(() => playground.view.gossip.latest?.receipts.length === 2)
+  t.like(playground.view.gossip.latest?.receipts, [{ member: 'm1' }, { member: 'm2', way: 'pushed' }])
 })
 
 serial('the page reports the packets that the tap had no room for', async (t) => {
@@ -242,6 +313,7 @@ test('the page writes a key, silences a member until it is dead, and splits and 
       t.is(await page.locator(`.node.is-differs${node}`).count(), 2, 'one in each tree')
   }
   t.is(await page.locator('.node[data-level="1"]').count(), 32)
+  t.is(await page.getByText('Gossip delivered the writes').count(), 0)
   t.true((await page.locator('.node.is-differs').count()) <= 2 * (1 + 2 + 2))
   await page.locator('#walk button').first().press('Enter')
   await until(async () => (await page.locator('.node.is-open').count()) === 16, { everyMs: 200 })
@@ -283,6 +355,15 @@ test('a story plays from one click', async (t) => {
   t.deepEqual(errors, [])
 })
 
+/** The comparison must show what the stories say: push wastes bytes on redundant copies. */
+function checkCosts(t: ExecutionContext, { latest, byMode }: View['gossip']): void {
+  const bytesOf = (mode: string): number =>
+    byMode.find(({ settings }) => settings.mode === mode)?.bytes ?? Number.NaN
+  for (const other of ['tree', 'pull-only']) t.true(bytesOf('push') > bytesOf(other), other)
+  const largest = Math.max(...(latest?.flights.map(({ bytes }) => bytes) ?? []))
+  t.true(largest > 500 && largest <= 1_232, `${largest} bytes`)
+}
+
 for (const { id, title } of STORIES.filter((story) => story.id !== 'partition')) {
   ava(`the story "${title}" plays to its end`, async (t) => {
     t.timeout(900_000)
@@ -295,6 +376,7 @@ for (const { id, title } of STORIES.filter((story) => story.id !== 'partition'))
       everyMs: 1_000,
     })
     t.is(step(), null)
+    if (id === 'modes') checkCosts(t, playground.view.gossip)
   })
 }
 

@@ -11,15 +11,19 @@ const command: Command = {
   details: 'The members run in this process on loopback, and write no files. Ctrl+C stops them.',
   local: true,
   options: {
-    members: { value: 'N', help: `members to start with, 1 to ${MEMBERS_MAX}; default 5` },
+    members: {
+      value: 'N',
+      help: `members to start with, 1 to ${MEMBERS_MAX}; default 5, and 16 in the opening story`,
+    },
     port: { value: 'PORT', help: 'port of the page on 127.0.0.1; default any free port' },
   },
   async run({ args, output, signal }) {
     const members = args.whole('members', 5, 1, MEMBERS_MAX)
+    const openingMembers = args.whole('members', 16, 1, MEMBERS_MAX)
     const port = args.whole('port', 0, 0, 65_535)
     const html = readFileSync(createRequire(import.meta.url).resolve('./playground.html'))
     const { servePlayground } = await import('../playground/server.js')
-    const { url, close } = await servePlayground({ port, members, html })
+    const { url, close } = await servePlayground({ port, members, openingMembers, html })
     output({ url, members }, `The playground is running. Open ${url}\nPress Ctrl+C to stop it.\n`)
     if (!signal.aborted) await once(signal, 'abort')
     await close()

@@ -41,6 +41,8 @@ const FIELDS: Readonly<Record<Action['type'], Readonly<Record<string, Check<unkn
   restart: { member },
   configure: { settings },
   story: { id: textOf(1, 16) },
+  open: {},
+  'take-over': {},
   add: {},
   split: {},
   heal: {},

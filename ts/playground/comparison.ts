@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { MODES, type Mode, type ModeResult, type Spread } from './model.js'
+import { bytesOf, MODES, type Mode, type ModeResult, type Spread } from './model.js'
 
 /** The writes that are kept for each mode. */
 const WRITES_MAX = 5
@@ -14,9 +14,10 @@ export class ModeComparison {
       const spreads = this.#spreads.get(mode) ?? []
       const latest = spreads.at(-1)
       if (latest === undefined) return []
-      const { settings, members, bytes, copies, receipts } = latest
+      const { settings, members, value, bytes, bytesUntilAll, copies, receipts } = latest
       const durationsMs = spreads.map((spread) => spread.receipts.at(-1)?.atMs ?? 0)
-      return { settings, members, bytes, copies, durationsMs, arrivalsMs: receipts.map(({ atMs }) => atMs) }
+      const costs = { valueBytes: bytesOf(value), bytes, bytesUntilAll, copies }
+      return { settings, members, durationsMs, arrivalsMs: receipts.map(({ atMs }) => atMs), ...costs }
     })
   }
 
@@ -29,9 +30,5 @@ export class ModeComparison {
       (one) => one.members === members && isDeepStrictEqual(one.settings, settings),
     )
     this.#spreads.set(settings.mode, [...alike, spread].slice(-WRITES_MAX))
-  }
-
-  clear(): void {
-    this.#spreads.clear()
   }
 }

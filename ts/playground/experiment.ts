@@ -8,6 +8,7 @@ import { Fleet, type Node, rejection } from './fleet.js'
 import { HeartbeatTracker } from './heartbeats.js'
 import { Meter } from './meter.js'
 import {
+  assignment,
   KEYS_MAX,
   type Liveness,
   type LogLine,
@@ -38,6 +39,7 @@ const now = (): number => Math.round(monotonicEpochMs())
 
 /** One cluster with fixed options: what the user does to it, and what is measured. Calls must not overlap. */
 export class Experiment {
+  readonly comparison: ModeComparison
   readonly meter: Meter = new Meter()
   readonly detection: DetectionTracker
   readonly heartbeats: HeartbeatTracker
@@ -51,13 +53,13 @@ export class Experiment {
   #spread: SpreadTracker | undefined
   /** Whether no fault has affected the latest write, so that it can stand for its mode. */
   #isComparable = false
-  readonly #comparison: ModeComparison
+  #excludesNextWrite = false
   readonly #writes = new Map<string, { writer: string; value: string | null }>()
   readonly #reported = new BoundedMap<string, true>(REPORTED_MAX)
 
   private constructor(settings: Settings, comparison: ModeComparison) {
     this.#settings = settings
-    this.#comparison = comparison
+    this.comparison = comparison
     this.detection = new DetectionTracker(settings.threshold)
     this.heartbeats = new HeartbeatTracker(settings.threshold)
     this.replicas = new ReplicaTracker(this.#writes)
@@ -114,7 +116,7 @@ export class Experiment {
     this.#dispatchPackets(at)
     this.heartbeats.sample(this.fleet, at)
     this.#spread?.sample(at)
-    if (this.#isComparable && this.#spread?.view.isFinished) this.#comparison.add(this.#spread.view)
+    if (this.#isComparable && this.#spread?.view.isFinished) this.comparison.add(this.#spread.view)
   }
 
   #dispatchPackets(at: number): void {
@@ -142,9 +144,19 @@ export class Experiment {
     else state.set(key, value)
     this.#writes.set(key, { writer, value })
     this.#spread = new SpreadTracker({ key, value, writer: node, at }, fleet.running, this.#settings)
-    this.#isComparable = !fleet.isSplit && fleet.running.length === fleet.connected.length
+    this.#isComparable =
+      !this.#excludesNextWrite && !fleet.isSplit && fleet.running.length === fleet.connected.length
+    this.#excludesNextWrite = false
     this.walks.awaitNext()
-    this.#note('action', value === null ? `${writer} deleted ${key}` : `${writer} wrote ${key} = ${value}`)
+    this.#note(
+      'action',
+      value === null ? `${writer} deleted ${key}` : `${writer} wrote ${assignment(key, value)}`,
+    )
+  }
+
+  /** Keeps the next write out of the comparison, because other gossip will share its datagrams. */
+  excludeNextWrite(): void {
+    this.#excludesNextWrite = true
   }
 
   /** Writes the sample keys. */

@@ -9,6 +9,18 @@ export const VALUE_LENGTH_MAX = 256
 /** The keys that give the state a realistic size. The page lists them as one row. */
 export const SAMPLE = { prefix: 'sample/', keys: 1_000 } as const
 
+/** A longer value is shown by its start and its size. */
+const VALUE_SHOWN_MAX = 40
+
+export const bytesOf = (value: string | null): number => new TextEncoder().encode(value ?? '').length
+
+/** Describes a write in one line. */
+export function assignment(key: string, value: string): string {
+  const characters = [...value]
+  if (characters.length <= VALUE_SHOWN_MAX) return `${key} = ${value}`
+  return `${key} = ${characters.slice(0, VALUE_SHOWN_MAX / 4).join('')}… (${bytesOf(value)} B)`
+}
+
 /** The gossip modes. `tree` is hearsay's default, and `push-pull` is the same mode with random peers. */
 export const MODES = ['tree', 'push-pull', 'push', 'pull', 'pull-only'] as const
 export type Mode = (typeof MODES)[number]
@@ -99,14 +111,20 @@ export type Panel = 'gossip' | 'detection' | 'partition' | 'merkle' | 'traffic'
 
 export type MemberAction = 'select' | 'silence' | 'resume' | 'kill' | 'leave' | 'restart'
 
-/** The body of `POST /actions`. A member is identified by its name. */
-export type Action =
+/** A member is identified by its name. */
+export type ClusterAction =
   | { type: MemberAction; member: string }
   | { type: 'write'; member: string; key: string; value: string }
   | { type: 'delete'; member: string; key: string }
   | { type: 'configure'; settings: Partial<Settings> }
-  | { type: 'story'; id: string }
-  | { type: 'add' | 'split' | 'heal' | 'fill' | 'reset' }
+  | { type: 'add' | 'split' | 'heal' | 'fill' }
+  | { type: 'reset' }
+
+/**
+ * The body of `POST /actions`. `open` plays the opening story, unless any action came before it. `take-over`
+ * stops that story, and no other.
+ */
+export type Action = ClusterAction | { type: 'story'; id: string } | { type: 'open' | 'take-over' }
 
 /** What the user has done to a member. */
 export type Condition = 'running' | 'silenced' | 'killed' | 'left'
@@ -176,6 +194,8 @@ export interface Spread {
   /** The packets that did not fit in `flights`. They still count in `bytes` and `copies`. */
   omitted: number
   bytes: number
+  /** The part of `bytes` that was sent until the last member had the write. */
+  bytesUntilAll: number
   /** The packets that carry the write in full. */
   copies: number
   /** The time up to which the recording is complete. */
@@ -191,7 +211,9 @@ export interface ModeResult {
   /** How long each write took to reach all members. The other fields describe the last of them. */
   durationsMs: number[]
   arrivalsMs: number[]
+  valueBytes: number
   bytes: number
+  bytesUntilAll: number
   copies: number
 }
 

@@ -70,11 +70,13 @@ function checkCaller(request: IncomingMessage, isPage: boolean): void {
 export async function servePlayground(options: {
   port: number
   members: number
+  /** The cluster size of the opening story. Default `members`. */
+  openingMembers?: number
   html: Buffer
 }): Promise<ServedPlayground> {
-  const { port, members, html } = options
+  const { port, members, openingMembers = members, html } = options
   const headers = pageHeaders(html)
-  const playground = await Playground.start(members)
+  const playground = await Playground.start(members, openingMembers)
   const feed = new Feed(playground)
 
   async function handle(request: IncomingMessage, response: ServerResponse): Promise<void> {

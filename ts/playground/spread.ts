@@ -51,10 +51,12 @@ export class SpreadTracker {
   readonly #roles: RoleClassifier
   readonly #inFlight = new Map<Packet, Flight>()
   #lastPacketMs = 0
+  /** The bytes that the full recording has omitted while a member lacked the write. */
+  #omittedUntilAll = 0
 
   /** Call this directly after the write. */
   constructor({ key, value, writer, at }: Write, members: readonly Node[], settings: Settings) {
-    const totals = { bytes: 0, copies: 0, omitted: 0, recordedMs: 0, isFinished: false }
+    const totals = { bytes: 0, bytesUntilAll: 0, copies: 0, omitted: 0, recordedMs: 0, isFinished: false }
     const write = { id: ++lastId, key, value, writer: writer.name, settings, members: members.length }
     this.view = { ...write, receipts: [], flights: [], ...totals }
     this.#startedAt = at
@@ -99,12 +101,25 @@ export class SpreadTracker {
       else if (replica.wasHot) replica.coldMs = elapsedMs
     }
     view.receipts = [...this.#replicas.values()].flatMap(receiptOf).sort((a, b) => a.atMs - b.atMs)
+    view.bytesUntilAll = this.#bytesUntilAll()
     const { settings } = view
     const quietMs =
       QUIET_MS[hasRounds(settings) ? 'rounds' : 'tree'] + 2 * (settings.delayMs + settings.jitterMs)
     view.isFinished = this.hasReachedAll && !this.isHot && elapsedMs - this.#lastPacketMs > quietMs
     // The view stays the same while nothing happens, so that it is not sent again.
     view.recordedMs = Math.min(elapsedMs, spreadSteps(view).at(-1)?.toMs ?? 0)
+  }
+
+  #bytesUntilAll(): number {
+    const { flights, receipts, members } = this.view
+    const reachedAllMs = receipts[members - 1]?.atMs ?? Number.POSITIVE_INFINITY
+    const early = flights.filter(({ sentMs }) => sentMs <= reachedAllMs)
+    return early.reduce((sum, { bytes }) => sum + bytes, this.#omittedUntilAll)
+  }
+
+  #omit({ bytes }: Flight): void {
+    this.view.omitted++
+    if (!this.hasReachedAll) this.#omittedUntilAll += bytes
   }
 
   #addFlight(packet: Packet): void {
@@ -119,7 +134,7 @@ export class SpreadTracker {
     view.bytes += bytes
     if (isWay(role)) view.copies++
     if (view.flights.length < FLIGHTS_MAX) view.flights.push(flight)
-    else view.omitted++
+    else this.#omit(flight)
     this.#inFlight.set(packet, flight)
     this.#lastPacketMs = sentMs
   }

@@ -1,21 +1,25 @@
 import { performance } from '../common/timers.js'
 import type { Experiment } from './experiment.js'
-import { type Action, type Panel, PRESETS, type Settings, STYLES, type StoryInfo } from './model.js'
+import { type ClusterAction, type Panel, PRESETS, type Settings, STYLES, type StoryInfo } from './model.js'
 import { playMsOf, spreadSteps, walkSteps } from './playback.js'
 
 /** How a story controls the playground. Each promise rejects once the user has taken over. */
 export interface Director {
   /** Describes the current step, and opens a panel. */
   say(step: string, panel?: Panel): void
-  /** Replaces the cluster. Settings that are not given get their initial values, with a shorter delay. */
-  start(members: number, settings?: Partial<Settings>): Promise<void>
-  act(action: Action): Promise<void>
+  /**
+   * Replaces the cluster. Settings that are not given get their initial values, with a shorter delay. With
+   * `settles: false`, it does not wait until the gossip about the joins has stopped.
+   */
+  start(members: number, settings?: Partial<Settings>, options?: { settles: boolean }): Promise<void>
+  act(action: ClusterAction): Promise<void>
   until(condition: (experiment: Experiment) => boolean): Promise<Experiment>
   /** Gives the viewer time to look. */
   pause(ms: number): Promise<void>
 }
 
-export interface Story extends StoryInfo {
+export interface Story {
+  id: string
   panel: Panel
   /** Whether the page plays its recordings in slow motion. Default true. */
   isSlow?: boolean
@@ -27,6 +31,9 @@ const COMPARED_WRITES = 3
 /** A rumor that grows cold early can still be lucky, and reach everyone. The story then writes again. */
 const COLD_WRITES_MAX = 5
 
+/** As large as a typical record, and within one datagram. With a tiny value, a copy costs little more than a poll. */
+const PROFILE = { key: 'profile', value: 'name: Ada, city: London '.padEnd(500, '.') }
+
 const isIdle = ({ meter }: Experiment): boolean => meter.idleMs >= 1_000
 const isFinished = ({ spread }: Experiment): boolean => spread?.view.isFinished === true
 const hasEqualRoots = ({ fleet }: Experiment): boolean =>
@@ -36,10 +43,9 @@ const isSettled = (experiment: Experiment): boolean => hasEqualRoots(experiment)
 /** Writes a key, and waits until the page has played its whole spread in slow motion. */
 async function showWrite(
   { act, until, pause }: Director,
-  key = 'greeting',
-  value = 'hello',
+  { member = 'm1', key = 'greeting', value = 'hello' } = {},
 ): Promise<Experiment> {
-  await act({ type: 'write', member: 'm1', key, value })
+  await act({ type: 'write', member, key, value })
   const writtenAt = performance.now()
   const experiment = await until(isFinished)
   const playMs = experiment.spread === undefined ? 0 : playMsOf(spreadSteps(experiment.spread.view))
@@ -65,7 +71,25 @@ async function silenceBriefly({ act, until }: Director): Promise<void> {
   await act({ type: 'resume', member: 'm3' })
 }
 
-export const STORIES: readonly Story[] = [
+export const OPENING_ID = 'opening'
+const OPENING_WRITES = 3
+
+/** The story that the first page plays by itself. It has no button. */
+export const openingStory = (members: number): Story => ({
+  id: OPENING_ID,
+  panel: 'gossip',
+  async play(director) {
+    director.say('Starting. Click to take over')
+    await director.start(members, STYLES['push-pull'], { settles: false })
+    for (let write = 0; write < OPENING_WRITES; write++) {
+      const member = `m${1 + Math.floor((write * members) / OPENING_WRITES)}`
+      director.say(`${member} gossips a write. Click to take over`)
+      await showWrite(director, { member, ...PROFILE })
+    }
+  },
+})
+
+export const STORIES: readonly (Story & StoryInfo)[] = [
   {
     id: 'write',
     title: 'Spread a write',
@@ -92,7 +116,7 @@ export const STORIES: readonly Story[] = [
         director.say('Starting 16 members')
         await director.start(16, settings)
         director.say(text)
-        await showWrite(director)
+        await showWrite(director, PROFILE)
         await director.pause(1_500)
       }
     },
@@ -100,7 +124,7 @@ export const STORIES: readonly Story[] = [
   {
     id: 'modes',
     title: 'Compare modes',
-    text: 'Three writes spread through 24 members in each mode, in real time. The table has their rounds beside the published formulas, and the bytes and copies that were sent.',
+    text: 'Three writes of 500 bytes spread through 24 members in each mode, in real time. The tables have their rounds beside the published formulas, and the bytes that were sent until all members had the write, and afterwards.',
     panel: 'gossip',
     isSlow: false,
     async play({ say, start, act, until }) {
@@ -109,7 +133,7 @@ export const STORIES: readonly Story[] = [
         await start(24, { ...settings, intervalMs: 200, delayMs: 10 })
         for (let write = 1; write <= COMPARED_WRITES; write++) {
           say(`Measuring ${name}: write ${write} of ${COMPARED_WRITES}`)
-          await act({ type: 'write', member: 'm1', key: 'greeting', value: 'hello' })
+          await act({ type: 'write', member: 'm1', ...PROFILE })
           await until(isFinished)
         }
       }
@@ -145,7 +169,7 @@ export const STORIES: readonly Story[] = [
       // The write would otherwise share its packets with the sample keys.
       await until(isSettled)
       say('m1 writes color = green')
-      await showWrite(director, 'color', 'green')
+      await showWrite(director, { key: 'color', value: 'green' })
       await until(isSettled)
       await act({ type: 'split' })
       say('Split. Waiting until each side has declared the other dead')

@@ -35,17 +35,31 @@ function measured({ settings, durationsMs }: ModeResult): Child {
   )
 }
 
+function swatch({ settings }: ModeResult, detail: string): Child {
+  return html(
+    'span',
+    { class: `swatch mode-${settings.mode}` },
+    MODE_LABELS[settings.mode],
+    html('small', {}, detail),
+  )
+}
+
 export function drawComparison(results: readonly ModeResult[]): Child[] {
-  const rows = results.map((result) => {
-    const { settings, members, bytes, copies } = result
-    const size = html('small', {}, `n = ${members}`)
-    const mode = html('span', { class: `swatch mode-${settings.mode}` }, MODE_LABELS[settings.mode], size)
-    return [mode, measured(result), published(result), String(copies), exactBytes(bytes)]
+  const rounds = results.map((result) => [
+    swatch(result, `n = ${result.members}`),
+    measured(result),
+    published(result),
+  ])
+  const costs = results.map((result) => {
+    const { valueBytes, copies, bytes, bytesUntilAll } = result
+    const name = swatch(result, `${exactBytes(valueBytes)} value`)
+    return [name, String(copies), exactBytes(bytesUntilAll), exactBytes(bytes - bytesUntilAll)]
   })
   return [
-    table('numbers comparison', ['Mode', 'Rounds', 'Published', 'Copies', 'Bytes'], rows),
+    table('numbers comparison', ['Mode', 'Rounds', 'Published'], rounds),
+    table('numbers comparison costs', ['Last write', 'Copies', 'Until all have it', 'Afterwards'], costs),
     note(
-      'A write can be two rounds off by chance, so write again for a mean. The formulas omit a constant of up to about one round. Copies and bytes are those of the last write. The buttons above also set the fanout, the delay and the time until a repair.',
+      'A write can be two rounds off by chance, so write again for a mean. The formulas omit a constant of up to about one round. With a tiny value, polls cost more than redundant copies. The buttons above also set the fanout, the delay and the time until a repair.',
     ),
   ]
 }

@@ -1,5 +1,5 @@
 // The buttons that act on the cluster and on the selected member.
-import type { MemberAction, View } from '../model.js'
+import type { Action, MemberAction, View } from '../model.js'
 import { send } from './api.js'
 import { byId, onPress, setEnabled, setText } from './dom.js'
 import { count } from './format.js'
@@ -8,16 +8,22 @@ let [member, isSilenced, isSplit] = ['', false, false]
 
 const typed = (id: string): string => byId<HTMLInputElement>(id).value
 
+/** Sends a write or delete, with the cluster in view. */
+function watch(action: Action): void {
+  byId('stage').scrollIntoView({ block: 'nearest' })
+  void send(action)
+}
+
 export function connectControls(): void {
   for (const type of ['add', 'reset', 'fill'] as const) onPress(type, () => send({ type }))
   for (const type of ['kill', 'leave', 'restart'] satisfies MemberAction[])
     onPress(type, () => send({ type, member }))
   onPress('silence', () => send({ type: isSilenced ? 'resume' : 'silence', member }))
   onPress('split', () => send({ type: isSplit ? 'heal' : 'split' }))
-  onPress('delete', () => send({ type: 'delete', member, key: typed('key') }))
+  onPress('delete', () => watch({ type: 'delete', member, key: typed('key') }))
   byId('write-form').addEventListener('submit', (event) => {
     event.preventDefault()
-    void send({ type: 'write', member, key: typed('key'), value: typed('value') })
+    watch({ type: 'write', member, key: typed('key'), value: typed('value') })
   })
 }
 

@@ -1,4 +1,4 @@
-import { hasRounds, type ModeResult, type Spread, type View } from '../model.js'
+import { assignment, hasRounds, type ModeResult, type Spread, type View } from '../model.js'
 import { type Axis, type Chart, chart } from './chart.js'
 import { drawComparison } from './comparison-table.js'
 import { byId, type Child, figures, fill, html, note, setAttributes, svg, table } from './dom.js'
@@ -63,7 +63,7 @@ export function drawPlayhead(atMs: number | null): void {
 }
 
 function describe({ writer, key, value, settings, receipts, members, bytes, copies }: Spread): Child[] {
-  const what = html('code', {}, value === null ? key : `${key} = ${value}`)
+  const what = html('code', {}, value === null ? key : assignment(key, value))
   const lastMs = receipts.at(-1)?.atMs ?? 0
   const action = `${writer} ${value === null ? 'deleted' : 'wrote'} `
   return [

@@ -4,11 +4,12 @@ import { drawDetection } from './detection-panel.js'
 import { byId } from './dom.js'
 import { drawGossip } from './gossip-panel.js'
 import { drawLog } from './log.js'
+import { connectOpening } from './opening.js'
 import { drawPartition } from './partition-panel.js'
 import { connectSettings, drawSettings } from './settings-form.js'
 import { drawStories } from './story-bar.js'
 import { connectTabs, currentPanel } from './tabs.js'
-import { connectTheater, loadSpread, loadWalk, redrawStage, showCluster } from './theater.js'
+import { connectTheater, loadRepair, loadSpread, loadWalk, redrawStage, showCluster } from './theater.js'
 import { drawTraffic } from './traffic-panel.js'
 
 /** How to draw each panel with the latest data. Only the open one is drawn, because only it has a width. */
@@ -37,7 +38,10 @@ const DRAW: { [Field in keyof View]: (value: View[Field]) => void } = {
     setPanel('gossip', () => drawGossip(gossip))
   },
   detection: (detection) => setPanel('detection', () => drawDetection(detection)),
-  partition: (partition) => setPanel('partition', () => drawPartition(partition)),
+  partition(partition) {
+    loadRepair(partition.repair)
+    setPanel('partition', () => drawPartition(partition))
+  },
   walk: loadWalk,
   traffic: (traffic) => setPanel('traffic', () => drawTraffic(traffic)),
   log: drawLog,
@@ -47,6 +51,7 @@ connectControls()
 connectSettings()
 connectTabs(redraw)
 connectTheater()
+connectOpening()
 addEventListener('resize', redraw)
 
 const events = new EventSource('events')

@@ -1,4 +1,4 @@
-import type { TreeNode, Walk, WalkPacket } from '../model.js'
+import type { Repair, TreeNode, Walk, WalkPacket } from '../model.js'
 import { byId, fill, html, note, panelWidth, setAttributes, setText } from './dom.js'
 import { count, exactBytes } from './format.js'
 import { drawTrees, hiddenSubtrees, LEAF_LEVEL } from './merkle-drawing.js'
@@ -9,7 +9,7 @@ const INVITATION =
   'The Merkle trees appear here when a repair moves a key. To cause one, add the sample keys under Replicas, split the cluster, write on both sides, and heal a few seconds later. Or play the story “Split and heal”.'
 
 /** What is on the page, which changes far less often than the stage. */
-let drawn: { walk: Walk | null; position: number; width: number } | undefined
+let drawn: { walk: Walk | null; outcome: string; position: number; width: number } | undefined
 
 /** Names the keys that a packet has repaired, and counts its other records. */
 function describeRecords(walk: Walk, { records }: WalkPacket, step: number): string {
@@ -79,13 +79,31 @@ function explain(walk: Walk, width: number): string {
     .join(' ')
 }
 
-export function drawMerkle(walk: Walk | null, player: Player): void {
+/** Explains why the last heal has led to no walk. Empty before a heal. */
+function describeHeal(repair: Repair | null): string {
+  if (repair === null) return ''
+  if (repair.durationMs === null)
+    return 'The network has healed. Waiting for gossip or a repair to move a key…'
+  return repair.keysMoved === 0 && repair.differences.length === 0
+    ? 'No key differed after the split, so there was nothing to repair.'
+    : 'Gossip delivered the writes after the heal, so there was nothing left to repair. Keep the split for longer, until gossip has given up.'
+}
+
+export function drawMerkle(walk: Walk | null, repair: Repair | null, player: Player): void {
   const [{ position }, width] = [player, panelWidth()]
-  if (drawn?.walk === walk && drawn.position === position && drawn.width === width) return
+  const outcome = walk === null ? describeHeal(repair) : ''
+  if (
+    drawn?.walk === walk &&
+    drawn.outcome === outcome &&
+    drawn.position === position &&
+    drawn.width === width
+  )
+    return
   if (drawn?.walk !== walk) drawPackets(walk, player)
-  drawn = { walk, position, width }
+  drawn = { walk, outcome, position, width }
   setText(byId('walk-note'), walk === null ? '' : explain(walk, width))
-  if (walk === null) return void fill(byId('trees'), note(INVITATION))
+  if (walk === null)
+    return void fill(byId('trees'), outcome !== '' && html('p', {}, outcome), note(INVITATION))
   for (const [at, button] of [...byId('walk').querySelectorAll('button')].entries())
     setAttributes(button, {
       'aria-current': String(at + 1 === position),

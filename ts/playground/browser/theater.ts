@@ -1,5 +1,5 @@
 // Plays the recordings on the stage: the Merkle walk while its panel is open, and otherwise the latest write.
-import type { Spread, View, Walk } from '../model.js'
+import type { Repair, Spread, View, Walk } from '../model.js'
 import { spreadSteps, walkSteps } from '../playback.js'
 import { drawPlayhead } from './gossip-panel.js'
 import { drawMerkle } from './merkle-panel.js'
@@ -13,6 +13,7 @@ const [spreadPlayer, walkPlayer] = [new Player(), new Player()]
 let cluster: View['cluster'] | undefined
 let spread: Spread | null = null
 let walk: Walk | null = null
+let repair: Repair | null = null
 /** Describes the last frame, so that a still picture costs nothing. Empty if it is out of date. */
 let drawn = ''
 let lastFrameAt = 0
@@ -42,6 +43,11 @@ export function loadWalk(value: Walk | null): void {
   redrawStage()
 }
 
+export function loadRepair(value: Repair | null): void {
+  repair = value
+  redrawStage()
+}
+
 function currentScene(): Scene {
   const shown = shownWalk()
   if (shown !== null) return walkScene(shown, walkPlayer)
@@ -66,7 +72,7 @@ function drawFrame(at: number): void {
   drawStage(cluster, scene)
   drawPlayerBar(player, scene.narration)
   if (currentPanel() === 'gossip') drawPlayhead(scene.isPresent ? null : scene.atMs)
-  if (currentPanel() === 'merkle') drawMerkle(walk, walkPlayer)
+  if (currentPanel() === 'merkle') drawMerkle(walk, repair, walkPlayer)
 }
 
 export function connectTheater(): void {
