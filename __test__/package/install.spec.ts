@@ -15,6 +15,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
 import { tools } from '../../scripts/build/tools.mjs'
+import { checkLinks } from './installed-links.js'
 
 interface Ended {
   code: number
@@ -116,6 +117,7 @@ test.serial('npm installs a working library from a git URL', async (t) => {
   t.is(ended.code, 0, ended.stderr)
   const docs = readdirSync(join(app, 'node_modules/hearsay/docs'))
   t.deepEqual([docs.includes('production'), docs.includes('.vitepress')], [true, false])
+  checkLinks(t, app)
   t.deepEqual(await example(app), SAYS)
 })
 
@@ -125,18 +127,21 @@ test.serial('npm pack in a clone builds what it packs, and the packed library wo
   // @ts-expect-error: a script without types
   const { lendPackages } = await import('../../scripts/release/rehearse/clone.mjs')
   lendPackages(repository)
-  const manifest = () => readFileSync(join(repository, 'package.json'), 'utf8')
-  const before = manifest()
+  const changes = () => git('status', '--porcelain', '--untracked-files=no')
   const packed = await run('npm', ['pack'], repository, BUILT)
   t.is(packed.code, 0, packed.stderr)
-  t.is(manifest(), before, 'the clone keeps its manifest')
+  t.is(await changes(), '', 'the clone keeps its files')
   const failed = await run('npm', ['pack', '--pack-destination', 'missing'], repository, BUILT)
   t.not(failed.code, 0)
-  t.is(manifest(), before, 'also if npm fails')
+  t.is(await changes(), '', 'also if npm fails')
+  const linked = await run('npm', ['install', ...QUIET, repository], application('by-path'), BUILT)
+  t.is(linked.code, 0, linked.stderr)
+  t.is(await changes(), '', 'also if a project installs it by its path')
   const name = readdirSync(repository).find((file) => file.endsWith('.tgz')) ?? ''
   const app = application('from-packed')
   const ended = await run('npm', ['install', ...QUIET, join(repository, name)], app)
   t.is(ended.code, 0, ended.stderr)
+  checkLinks(t, app)
   t.deepEqual(await example(app), SAYS)
 })
 

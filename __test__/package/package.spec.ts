@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
@@ -11,6 +11,7 @@ import { build } from 'esbuild'
 import { publint } from 'publint'
 import { livePage } from '../../scripts/build/pages.mjs'
 import { must, tools } from '../../scripts/build/tools.mjs'
+import { checkLinks } from './installed-links.js'
 import { typeErrors } from './type-errors.js'
 
 interface Packed {
@@ -95,13 +96,16 @@ test('what is packed is small and has no sources, tests or stray binaries', (t) 
   t.true((library?.unpackedSize ?? 0) - manualBytes < 2_550_000, `${library?.unpackedSize} bytes of library`)
 })
 
-test('every page that the installed types, messages and pages name is installed too', (t) => {
+test('every link of the installed manual has a target', (t) => checkLinks(t, packed.app))
+
+test('every page that the installed types and messages name is installed too', (t) => {
   const installed = join(packed.app, 'node_modules/hearsay')
-  const targets = (packed.tarballs[0]?.files ?? []).flatMap((file) => {
-    const text = readFileSync(join(installed, file), 'utf8')
-    if (!file.endsWith('.md')) return text.match(/(?<![\w/])(docs\/[\w./-]+|[A-Z]+)\.md\b/g) ?? []
-    return (text.match(/(?<=\]\()(?!\w+:)[^)#\s]+/g) ?? []).map((link) => join(dirname(file), link))
-  })
+  const targets = (packed.tarballs[0]?.files ?? [])
+    .filter((file) => !file.endsWith('.md'))
+    .flatMap(
+      (file) =>
+        readFileSync(join(installed, file), 'utf8').match(/(?<![\w/])(docs\/[\w./-]+|[A-Z]+)\.md\b/g) ?? [],
+    )
   t.true(targets.includes('SECURITY.md') && targets.length > 50)
   t.deepEqual(
     targets.filter((target) => !existsSync(join(installed, target))),

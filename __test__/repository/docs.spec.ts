@@ -37,15 +37,13 @@ function hasTarget(file: string, heading?: string): boolean {
   return headings.some(([, text = '']) => anchor(text) === heading)
 }
 
-/** Shipped pages link to sources by URL, because the package has no sources. */
-const SOURCES = `${REPOSITORY}/blob/main/`
+const linksOf = (page: string): string[] =>
+  [...readFileSync(page, 'utf8').matchAll(/\]\(([^)\s]+)\)/g)].map(([, link = '']) => link)
 
 /** Links of a page that lead nowhere. */
 function deadLinks(page: string): string[] {
-  const links = [...readFileSync(page, 'utf8').matchAll(/\]\(([^)\s]+)\)/g)].map(([, link = '']) => link)
-  return links.filter((link) => {
+  return linksOf(page).filter((link) => {
     const [path = '', heading] = link.split('#')
-    if (path.startsWith(SOURCES)) return !hasTarget(join(root, path.slice(SOURCES.length)), heading)
     if (/^[a-z]+:/.test(link)) return false
     return !hasTarget(path === '' ? page : join(dirname(page), path), heading)
   })
@@ -69,6 +67,28 @@ test('every link between pages has a target', (t) => {
     pages.flatMap((page) => deadLinks(page).map((link) => `${relative(root, page)}: ${link}`)),
     [],
   )
+})
+
+test('no page links to the repository by URL, which would be dead in a clone or a fork', (t) => {
+  const url = new RegExp(`github(usercontent)?\\.com${new URL(REPOSITORY).pathname}\\b`)
+  t.deepEqual(
+    pages.filter((page) => url.test(readFileSync(page, 'utf8'))).map((page) => relative(root, page)),
+    [],
+  )
+})
+
+test('`npm pack` restores each link that it turns into a URL', async (t) => {
+  const { forPackage, forRepository, shippedPages } = await import(
+    new URL('../../scripts/release/links.mjs', import.meta.url).href
+  )
+  t.is(forPackage('docs/a/b.md', '../../ts/'), `${REPOSITORY}/tree/main/ts/`)
+  t.is(forRepository('docs/a/b.md', `${REPOSITORY}/tree/main/ts/`), '../../ts/')
+  const changed = (shippedPages() as string[]).flatMap((page) =>
+    linksOf(join(root, page))
+      .filter((link) => forRepository(page, forPackage(page, link)) !== link)
+      .map((link) => `${page}: write ${link} in its shortest form`),
+  )
+  t.deepEqual(changed, [])
 })
 
 test('every page and anchor in errors, health texts, alerts, the dashboard and examples exists', (t) => {

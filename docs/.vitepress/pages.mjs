@@ -15,14 +15,14 @@ export const SITE = `https://${owner}.github.io${BASE}`
 export const CONTENTS = 'docs/README.md'
 
 /**
- * The files in a directory of the repository and below it, without hidden directories.
+ * The files in a directory of the repository and below it, without hidden directories and installed packages.
  *
  * @type {(directory: string) => string[]}
  */
 export const filesIn = (directory) =>
   readdirSync(join(ROOT, directory), { withFileTypes: true }).flatMap((entry) => {
     const path = `${directory}/${entry.name}`
-    if (entry.name.startsWith('.')) return []
+    if (entry.name.startsWith('.') || entry.name === 'node_modules') return []
     return entry.isDirectory() ? filesIn(path) : [path]
   })
 
@@ -41,6 +41,16 @@ export function placeOf(file) {
   return file.slice('docs/'.length).replace(/README\.md$/, 'index.md')
 }
 
+/** @type {(file: string) => boolean} */
+const isDirectory = (file) => statSync(join(ROOT, file), { throwIfNoEntry: false })?.isDirectory() ?? false
+
+/**
+ * The URL of a file or directory of the repository.
+ *
+ * @type {(file: string) => string}
+ */
+export const urlOf = (file) => `${REPOSITORY}/${isDirectory(file) ? 'tree' : 'blob'}/main/${file}`
+
 /**
  * Where a link of a page leads: to a path on the site, which begins with a slash, or to a URL.
  *
@@ -53,22 +63,29 @@ export function resolve(page, link) {
   const [, path, anchor] = /^([^#]*)(.*)$/.exec(link)
   const file = path === '' ? page : posix.join(posix.dirname(page), path)
   if (!existsSync(join(ROOT, file))) throw new Error(`${page} links to ${link}, which does not exist`)
-  const isDirectory = statSync(join(ROOT, file)).isDirectory()
   const index = posix.join(file, 'README.md')
-  const place = isDirectory ? PAGES.includes(index) && placeOf(index) : placeOf(file)
-  return place ? `/${place}${anchor}` : `${REPOSITORY}/${isDirectory ? 'tree' : 'blob'}/main/${file}${anchor}`
+  const place = isDirectory(file) ? PAGES.includes(index) && placeOf(index) : placeOf(file)
+  return (place ? `/${place}` : urlOf(file)) + anchor
 }
 
+/** Matches code, a comment, or the target of a link or image. */
+const TOKEN = /^ *```.*?^ *```|(`+)[^\n]*?\1|<!--.*?-->|\]\(([^)\s]+)\)/gms
+
 /**
- * Replaces the target of each link and image in Markdown, and removes comments. Code stays as it is.
+ * Replaces the target of each link and image in Markdown. Code and comments stay as they are.
+ *
+ * @type {(markdown: string, replace: (link: string) => string) => string}
+ */
+export const replaceLinks = (markdown, replace) =>
+  markdown.replace(TOKEN, (text, _ticks, link) => (link === undefined ? text : `](${replace(link)})`))
+
+/**
+ * As {@link replaceLinks}, but removes comments.
  *
  * @type {(markdown: string, replace: (link: string) => string) => string}
  */
 export const mapLinks = (markdown, replace) =>
-  markdown.replace(/^ *```.*?^ *```|(`+)[^\n]*?\1|<!--.*?-->|\]\(([^)\s]+)\)/gms, (text, _ticks, link) => {
-    if (text.startsWith('<!--')) return ''
-    return link === undefined ? text : `](${replace(link)})`
-  })
+  replaceLinks(markdown, replace).replace(TOKEN, (text) => (text.startsWith('<!--') ? '' : text))
 
 /** @typedef {{ text: string, link?: string, collapsed?: boolean, items?: Item[] }} Item */
 

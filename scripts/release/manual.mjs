@@ -4,12 +4,13 @@ import { cpSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { manifest } from '../../docs/.vitepress/pages.mjs'
 import { ROOT } from '../build/tools.mjs'
+import { convertLinks, forPackage } from './links.mjs'
 
 /** Directories that `files` in package.json excludes, and that can be large. */
 const UNSHIPPED = ['.vitepress', 'node_modules', '.next']
 
 /**
- * Copies `docs`, `examples` and the pages in the root.
+ * Copies `docs`, `examples` and the pages in the root. Links to other files become URLs.
  *
  * @param {string} directory the root of the package
  * @returns {void}
@@ -24,4 +25,5 @@ export function stageManual(directory) {
       filter: (source) => !UNSHIPPED.includes(basename(source)),
     })
   }
+  convertLinks(directory, forPackage)
 }
