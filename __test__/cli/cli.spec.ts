@@ -216,7 +216,9 @@ test('event, query and ring reach the cluster and print their results', async (t
   t.is(shares.length, ring.size)
   for (const { name, share } of shares)
     t.true(Math.abs(sampled.filter((owner) => owner === name).length / sampled.length - share) < 0.02)
-  t.regex((await at('ring')).stdout, /^api-1 +\d+\.\d% +█+$/m)
+  const { stdout: table } = await at('ring', '--owners', '3')
+  t.regex(table, /^MEMBER +PRIMARY SHARE *$/m)
+  t.regex(table, /^api-1 +\d+\.\d% +█+$/m)
   t.regex((await at('ring', 'user:1', '--owners', '1')).stdout, /^1 +api-\d$/m)
 })
 

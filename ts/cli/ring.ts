@@ -30,14 +30,17 @@ async function printShares({ client, json, colour, print, printJson }: Context, 
     `${(share * 100).toFixed(share < 0.01 ? 2 : 1)}%`,
     '█'.repeat(Math.round((share / largest) * BAR_WIDTH)),
   ])
-  print(table(['MEMBER', 'SHARE', ''], rows, colour))
+  print(table(['MEMBER', 'PRIMARY SHARE', ''], rows, colour))
 }
 
 export const ringCommand: Command = {
   name: 'ring',
   usage: '[KEY] [--owners N]',
   summary: "shows each member's share of the hash ring, or the owners of a key, primary owner first",
-  details: 'The result matches cluster.ring() with the same options.',
+  details: [
+    'The result matches cluster.ring() with the same options.',
+    'A share counts only the keys whose primary owner is the member, also with --owners.',
+  ].join('\n'),
   options: {
     owners: { value: 'N', help: 'number of owners of KEY; default 3' },
     'virtual-nodes': { value: 'N', help: 'the ring option virtualNodes; default 100' },
