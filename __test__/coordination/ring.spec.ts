@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import test from 'ava'
 import type { NativeEvent } from '../../ts/addon/packed.js'
@@ -135,6 +136,76 @@ test('invalid arguments throw a specific error and leave the ring unchanged', (t
   t.deepEqual([ring.version, ring.size, ring.has('b')], [version, 1, false])
 })
 
+// Members of different releases must agree, so these results must never change.
+test('assign matches its test vectors', (t) => {
+  const namesFor = (ring: HashRing, list: string[]) => {
+    const assigned = ring.assign(list)
+    return list.map((key) => assigned.get(key)).join('')
+  }
+  const plain = new HashRing([{ name: 'a' }, { name: 'b' }, { name: 'c' }, { name: 'd' }])
+  const weighted = new HashRing([{ name: 'a', weight: 0.5 }, { name: 'b' }, { name: 'c', weight: 2.25 }])
+  t.is(namesFor(plain, keys(3)), 'cad')
+  t.is(namesFor(plain, keys(14)), 'aadacbbcbcdddc')
+  t.is(namesFor(weighted, keys(20)), 'ccbccbccbcbbaccccbca')
+  t.is(namesFor(plain, ['', 'é', '漢', '😀', '\0', 'k'.repeat(5_000)]), 'acbcda')
+
+  const digest = (ring: HashRing) =>
+    createHash('sha256')
+      .update(namesFor(ring, keys(2_000)))
+      .digest('hex')
+      .slice(0, 16)
+  const uneven = names(30).map(({ name }, i) => ({ name, weight: (i * i * i + 1) / 1_000 }))
+  t.is(digest(new HashRing(names(30))), 'ef25d66cc127c0af')
+  t.is(digest(new HashRing(names(30), { virtualNodes: 1 })), 'b7accd98d42f1b7b')
+  t.is(digest(new HashRing(uneven, { virtualNodes: 10 })), 'ded6c1a828d07707')
+})
+
+test('assign orders keys with equal hashes by their text', (t) => {
+  // Every lone surrogate is hashed as U+FFFD.
+  const [x, y, z] = ['\ud800', '\ud801', '\ufffd']
+  const ring = new HashRing(names(3), { virtualNodes: 1 })
+  const expected = ring.owners(x, 3).map((name, i) => [[x, y, z][i], name])
+  t.deepEqual([...ring.assign([x, y, z])], expected)
+  t.deepEqual([...ring.assign([z, x, y, z, x])], expected)
+})
+
+test('assign handles empty input, extreme weights, ill-formed names and a ring that its keys change', (t) => {
+  t.deepEqual(new HashRing().assign(keys(3)), new Map())
+  t.deepEqual(new HashRing(names(2)).assign([]), new Map())
+  const assignees = (ring: HashRing, list: Iterable<string>) => [...ring.assign(list).values()].sort()
+  const tiny = names(2).map(({ name }) => ({ name, weight: Number.MIN_VALUE }))
+  t.deepEqual(assignees(new HashRing(tiny), keys(4)), ['n0', 'n0', 'n1', 'n1'])
+  t.deepEqual(assignees(new HashRing([...tiny, { name: 'x' }]), keys(3)), ['x', 'x', 'x'])
+  const ring = new HashRing([{ name: 'a' }, { name: '\ud800' }])
+  t.deepEqual(assignees(ring, keys(2)), ['a', '\ufffd'])
+  function* removing() {
+    yield* keys(2)
+    ring.remove('\ud800')
+  }
+  t.deepEqual(assignees(ring, removing()), ['a', 'a'])
+})
+
+test('assign rejects anything but a finite iterable of strings, also on an empty ring', (t) => {
+  const code = 'ERR_HEARSAY_ARGUMENT'
+  for (const ring of [new HashRing(), new HashRing(names(2))]) {
+    const asyncKeys = (async function* () {})()
+    for (const list of ['key', Object('key'), undefined, null, 64, {}, Promise.resolve(['a']), asyncKeys])
+      t.throws(() => ring.assign(list), { code, message: /^keys must be an array or another iterable/ })
+    for (const key of [1, undefined, null, ['b']])
+      t.throws(() => ring.assign(['a', key] as never), { code, message: /^keys\[1\] must be a string/ })
+  }
+  let isClosed = false
+  function* endless() {
+    try {
+      for (;;) yield 'key'
+    } finally {
+      isClosed = true
+    }
+  }
+  t.throws(() => new HashRing(names(2)).assign(endless()), { code, message: /at most 2000000 keys/ })
+  t.true(isClosed)
+})
+
 test('cluster.ring() applies filter and weightTag, and follows the membership until it is closed', async (t) => {
   await using tc = await createTestCluster(4, (i) => ({
     ...fast,
@@ -156,6 +227,14 @@ test('cluster.ring() applies filter and weightTag, and follows the membership un
   })
   t.is(ring.version, alone.version, 'the ring of the names themselves')
   t.false(owners(ring).includes('m3'))
+  const loads = (of: ClusterRing) =>
+    ['m0', 'm1', 'm2', 'm3'].map(
+      (name) => [...of.assign(keys(210)).values()].filter((to) => to === name).length,
+    )
+  t.deepEqual(loads(ring), [126, 42, 42, 0])
+  for (const same of [other, alone]) t.deepEqual(ring.assign(keys(210)), same.assign(keys(210)))
+  t.deepEqual(a.ring({ filter: { tags: { role: 'none' } } }).assign(keys(3)), new Map())
+  t.throws(() => ring.assign('key'), { code: 'ERR_HEARSAY_ARGUMENT' })
   t.deepEqual(owners(new HashRing(a.members())), owners(whole))
   t.is(new HashRing(a.members(), { zoneAware: true }).version, a.ring({ zoneAware: true }).version)
 
@@ -175,6 +254,7 @@ test('cluster.ring() applies filter and weightTag, and follows the membership un
   change = next()
   await d.updateTags({ role: 'db', w: '2' })
   t.like((await change)[0], { added: [], removed: [], version: ring.version })
+  t.deepEqual(loads(ring), [90, 30, 30, 60])
   change = next()
   await d.leave()
   t.like((await change)[0], { added: [], removed: ['m3'], version: alone.version })
@@ -182,6 +262,7 @@ test('cluster.ring() applies filter and weightTag, and follows the membership un
   while (other.size > 3) await once(other, 'change')
   t.is(other.version, alone.version)
   t.is(changes.length, 3)
+  t.deepEqual(loads(ring), [126, 42, 42, 0])
 
   // The ring is updated before event listeners run.
   const joined = once(a, 'memberJoined').then(() => whole.size)

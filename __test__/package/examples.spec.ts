@@ -61,9 +61,9 @@ const SAYS = {
     'later: It is finished: read it from your database.',
   ],
   'sharded-worker': [
-    'started: each of 100 feeds has one worker of 4',
-    'one has ended: each of 100 feeds has one worker of 3',
-    'one was killed: each of 100 feeds has one worker of 2',
+    'started: each of 100 feeds has one worker, in shares of 25, 25, 25, 25',
+    'one has ended: each of 100 feeds has one worker, in shares of 33, 33, 34',
+    'one was killed: each of 100 feeds has one worker, in shares of 50, 50',
   ],
   tracing: [
     'ordered a book, 2 left',

@@ -400,6 +400,7 @@ const rings = (is: Is, cluster: Cluster): void => {
   is<ClusterRing>()(cluster.ring())
   is<string | undefined>()(ring.owner('user:42'))
   is<string[]>()(ring.owners('user:42', 3))
+  is<Map<string, string>>()(ring.assign(['a', 'b']))
   is<string>()(ring.version)
   is<number>()(ring.size)
   ring.on('change', (change) => is<RingChange>()(change))
@@ -421,11 +422,14 @@ const rings = (is: Is, cluster: Cluster): void => {
   new HashRing()
   is<string | undefined>()(alone.owner('k'))
   is<string[]>()(alone.owners('k', 2))
+  is<Map<string, string>>()(alone.assign(new Set(['k'])))
   is<boolean>()(alone.add({ name: 'c' }))
   is<boolean>()(alone.remove('c'))
   is<boolean>()(alone.has('c'))
   is<number>()(alone.size)
   is<string>()(alone.version)
+  // @ts-expect-error keys are strings
+  alone.assign([1, 2])
   // @ts-expect-error members, not names
   new HashRing(['a', 'b'])
   // @ts-expect-error a weight is a number

@@ -3,13 +3,16 @@ import { start, until } from '../processes.mjs'
 
 const file = new URL('worker.mjs', import.meta.url)
 const shares = (workers) => Promise.all(workers.map(async ({ url }) => (await fetch(url)).json()))
-/** Has each feed one worker, and each worker a share? */
+/** Has each feed one worker, and each worker an equal share? */
 const isShared = (lists) =>
-  lists.every((list) => list.length > 0) && lists.flat().length === 100 && new Set(lists.flat()).size === 100
+  lists.every((list) => Math.abs(list.length - 100 / lists.length) < 1) &&
+  lists.flat().length === 100 &&
+  new Set(lists.flat()).size === 100
 
 async function report(what, workers) {
-  await until(() => shares(workers), isShared)
-  console.log(`${what}: each of 100 feeds has one worker of ${workers.length}`)
+  const lists = await until(() => shares(workers), isShared)
+  const sizes = lists.map((list) => list.length).sort((a, b) => a - b)
+  console.log(`${what}: each of 100 feeds has one worker, in shares of ${sizes.join(', ')}`)
 }
 
 const first = await start(file)

@@ -1,4 +1,4 @@
-// A worker that takes care of its share of all feeds. When workers come or go, the shares move.
+// A worker that takes care of an equal share of all feeds. When workers come or go, the shares move.
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { Cluster } from 'hearsay'
@@ -11,10 +11,16 @@ const feeds = Array.from({ length: 100 }, (_, index) => `feed-${index}`)
 const cluster = await Cluster.start({ seeds: seeds() })
 const ring = cluster.ring({ filter: { tags: { role: 'worker' } } })
 
+// Every worker divides the same list, so the workers agree without a message.
+let assigned = ring.assign(feeds)
+ring.on('change', () => {
+  assigned = ring.assign(feeds)
+})
+
 const polled = new Map()
 const timer = setInterval(() => {
   for (const feed of feeds) {
-    if (ring.owner(feed) === cluster.self.name)
+    if (assigned.get(feed) === cluster.self.name)
       polled.set(feed, Date.now()) // here it would be fetched
     else polled.delete(feed)
   }

@@ -102,6 +102,11 @@ export class RingLookup {
     this.#shift = 32 - Math.log2(table.starts.length)
   }
 
+  /** The ring's points and their nodes. */
+  get table(): RingTable {
+    return this.#table
+  }
+
   /** The node of the first ring point at or after the key's hash; undefined if the ring is empty. */
   owner(key: string): string | undefined {
     const { owners, names } = this.#table
@@ -122,6 +127,19 @@ export class RingLookup {
       if (++at === owners.length) at = 0
     }
     return found
+  }
+
+  /**
+   * For each key, the index of the first point at or after its hash, and its rank: the lower 32 bits of the
+   * hash, which are unrelated to its position on the ring.
+   */
+  locate(keys: readonly string[]): { points: Uint32Array; ranks: Uint32Array } {
+    const [points, ranks] = [new Uint32Array(keys.length), new Uint32Array(keys.length)]
+    for (let i = 0; i < keys.length; i++) {
+      points[i] = this.#firstPointIndex(keys[i] as string)
+      ranks[i] = low
+    }
+    return { points, ranks }
   }
 
   /** Each node's share of the hash space, from 0 to 1, sorted by name. */

@@ -18,6 +18,7 @@ import { attempt, callAddon, fromNative } from '../common/errors.js'
 import { hasTags, type Member, tags } from '../common/member.js'
 import { TAGS_IN_FILTER_HINT } from '../members/filter.js'
 import { binding, type NativeRing, type RingEntry } from '../native.js'
+import { assignKeys, readKeys } from './ring-assign.js'
 import type { HashRingOptions, RingChange, RingMember, RingOptions } from './ring-options.js'
 import { RingLookup } from './ring-table.js'
 
@@ -55,6 +56,8 @@ function toRingEntry(member: unknown, path: string): RingEntry {
 class Ring {
   readonly #native: NativeRing
   readonly #zoneAware: boolean
+  /** The weight of each node, by its name as the addon reports it: with lone surrogates replaced. */
+  readonly #weights = new Map<string, number>()
   /** A copy of the ring's points. A change discards it, and the next lookup fetches it again. */
   #lookup: RingLookup | undefined
   #version: string
@@ -78,6 +81,8 @@ class Ring {
   change(added: RingEntry[], removed: string[]): boolean {
     const changed = callAddon(this.#native, (ring) => ring.change(added, removed))
     if (changed) {
+      for (const name of removed) this.#weights.delete(name.toWellFormed())
+      for (const { name, weight } of added) this.#weights.set(name.toWellFormed(), weight)
       this.#lookup = undefined
       this.#version = this.#native.version()
     }
@@ -101,6 +106,29 @@ class Ring {
     return this.#currentLookup().owners(key, n)
   }
 
+  /**
+   * Divides a list of keys evenly, and returns a map from each key to the name of its node.
+   *
+   * Each node gets its share by weight, rounded up or down. The result depends only on the ring and the set
+   * of keys, and can differ from `owner`. A change of either can also move keys between other nodes. The map
+   * is not sorted, and is empty if the ring is empty.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` unless `keys` is an iterable of at most 2,000,000 strings, including
+   * duplicates. A single string is rejected.
+   * @example
+   * ```ts
+   * import { HashRing } from 'hearsay'
+   *
+   * const ring = new HashRing([{ name: 'a' }, { name: 'b', weight: 2 }])
+   * const assigned = ring.assign(['p0', 'p1', 'p2']) // one key for a, and two for b
+   * ```
+   */
+  assign(keys: Iterable<string>): Map<string, string> {
+    // Read the keys first, because an iterator can change the ring.
+    const list = readKeys(keys)
+    return assignKeys(list, this.#currentLookup(), this.#weights)
+  }
+
   /** @internal Each node's share of the hash space, from 0 to 1, sorted by name. */
   shares(): [name: string, share: number][] {
     return this.#currentLookup().shares()
@@ -115,8 +143,8 @@ class Ring {
 /**
  * A standalone consistent-hash ring (Karger et al. 1997).
  *
- * Adding or removing a node moves only that node's keys. Rings with the same nodes and options agree on every
- * machine, regardless of the order of changes.
+ * Adding or removing a node changes the `owner` of only that node's keys. Rings with the same nodes and options
+ * agree on every machine, regardless of the order of changes.
  *
  * @example
  * ```ts
@@ -216,6 +244,26 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
    */
   owners(key: string, n: number): string[] {
     return this.#ring.owners(key, n)
+  }
+
+  /**
+   * Divides a list of keys evenly, and returns a map from each key to the name of its member.
+   *
+   * Each member gets its share by weight, rounded up or down. The result depends only on the ring and the set
+   * of keys, and can differ from `owner`. A change of either can also move keys between other members. The map
+   * is not sorted, and is empty if no member matches the filter.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` unless `keys` is an iterable of at most 2,000,000 strings, including
+   * duplicates. A single string is rejected.
+   * @example
+   * ```ts
+   * const partitions = Array.from({ length: 64 }, (_, i) => `partition:${i}`)
+   * const assigned = cluster.ring().assign(partitions)
+   * const mine = partitions.filter((key) => assigned.get(key) === cluster.self.name)
+   * ```
+   */
+  assign(keys: Iterable<string>): Map<string, string> {
+    return this.#ring.assign(keys)
   }
 
   /** Number of members on the ring. */
