@@ -5,6 +5,7 @@
 //! [`hearsay_proto::Gossip`] and carries out its outputs. Two runs with the same seed give byte-identical
 //! traces.
 
+#[cfg(any(test, feature = "faults"))]
 pub mod fault;
 pub mod network;
 pub mod observe;
