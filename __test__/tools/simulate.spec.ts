@@ -48,6 +48,30 @@ test('the broadcast and query scenarios report their figures', async (t) => {
   t.true(times(asked.figures.allMs, 4))
 })
 
+test('buriedMs does not wait for the writes of a partition', async (t) => {
+  // The writes take 20 s, and the failure detector less than half of that.
+  const { figures } = await simulate({
+    members: 4,
+    scenario: { kind: 'partition', lastsMs: 30_000, keys: 500 },
+  })
+  const { buriedMs, keysLost } = figures
+  t.true(buriedMs !== null && buriedMs > 4_000 && buriedMs < 10_000, String(buriedMs))
+  t.is(keysLost, 0)
+})
+
+test('a partition lasts exactly lastsMs', async (t) => {
+  const run = (lastsMs: number) => simulate({ members: 2, scenario: { kind: 'partition', lastsMs, keys: 0 } })
+  const [short, long] = await Promise.all([run(1), run(21)])
+  t.is(long.simulatedMs - short.simulatedMs, 20)
+})
+
+test('the times of a join include no pause after the last start', async (t) => {
+  // The second member starts after 30 s.
+  const { figures } = await simulate({ members: 2, scenario: { kind: 'join', withinMs: 60_000 } })
+  for (const ms of [figures.fullViewsMs, figures.equalRootsMs])
+    t.true(ms !== null && ms > 30_000 && ms < 31_000, String(ms))
+})
+
 test('results are deterministic for a seed and differ between seeds', async (t) => {
   const run = (seed: number) =>
     simulate({ members: 20, seed, loss: 0.05, scenario: { kind: 'rumor', writes: 3 } })

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hearsay_proto::time::Mono;
 use serde_json::json;
 
 use super::{AT_MOST, Bench, Figures, IDLE, NEVER, Request, load, quantiles};
@@ -13,6 +14,28 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 const WRITE_GAP: Duration = Duration::from_millis(20);
 /// Longest wait for the detection of a failure, whatever the options.
 const DETECTION_WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// A partition that has not healed yet.
+struct Split {
+    /// The first `cut` hosts are one side.
+    cut: usize,
+    since: Mono,
+    /// How long it took until each side had declared the other dead.
+    buried_after: Option<Duration>,
+}
+
+impl Split {
+    /// Lets exactly this much time pass, and notes when each side has declared the other dead.
+    fn run(&mut self, world: &mut World, time: Duration) {
+        let end = world.now + time;
+        while world.now < end && !world.is_stopped() {
+            world.run(CHECK_EVERY.min(end.since(world.now)));
+            if self.buried_after.is_none() && world.is_buried(self.cut) {
+                self.buried_after = Some(world.now.since(self.since));
+            }
+        }
+    }
+}
 
 impl Bench {
     pub(super) fn crash(&mut self) -> Figures {
@@ -62,19 +85,18 @@ impl Bench {
         let cut = ((members as f64 * share).round() as usize).clamp(1, members - 1);
         let world = &mut self.world;
         world.network.partition(|h| u32::from(h < cut));
-        let from = world.now;
+        let mut split = Split { cut, since: world.now, buried_after: None };
         let gap = WRITE_GAP.min(lasts / (2 * keys as u32 + 1));
         let names: Vec<String> = (0..2 * keys).map(|key| format!("side{}/{}", key % 2, key / 2)).collect();
         for (key, name) in names.iter().enumerate() {
             let (side, key) = (key % 2, key / 2);
             let writer = if side == 0 { self.rng.below(cut) } else { cut + self.rng.below(members - cut) };
             world.write(writer, name, format!("{side}-{key}").into_bytes());
-            world.run(gap);
+            split.run(world, gap);
         }
-        let left = lasts.saturating_sub(world.now.since(from));
-        let buried = world.run_until(left, CHECK_EVERY, |w| w.is_buried(cut));
-        let buried_ms = buried.map(|_| world.now.since(from).as_secs_f64() * 1e3);
-        world.run(lasts.saturating_sub(world.now.since(from)));
+        let left = lasts.saturating_sub(world.now.since(split.since));
+        split.run(world, left);
+        let buried_ms = split.buried_after.map(|time| time.as_secs_f64() * 1e3);
         world.network.heal();
         let healed = world.now;
         let before = world.bytes_by_host();

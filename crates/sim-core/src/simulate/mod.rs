@@ -149,7 +149,13 @@ impl Bench {
 
     fn join(&mut self) -> Figures {
         let world = &mut self.world;
-        world.start_all(self.request.lasts);
+        let gap = self.request.lasts / self.request.members as u32;
+        world.start(0, &[]);
+        // No pause follows the last start, because the cluster could converge unobserved in it.
+        for host in 1..self.request.members {
+            world.run(gap);
+            world.start(host, &[0]);
+        }
         let every = Duration::from_millis(10);
         // The simulation begins with the first start.
         let ms = |world: &World| world.now.0 as f64 / 1e6;
