@@ -237,7 +237,7 @@ export class Components {
     internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
     internals.valueBytesMax = options.limits?.valueBytesMax
     internals.label = options.cluster
-    internals.gossipMode = options.gossip?.mode
+    internals.gossip = options.gossip
     internals.phiThreshold = options.failureDetector?.threshold
     internals.hasStorage = Boolean(options.storage)
   }

@@ -15,6 +15,7 @@ import type { UnprotectedHandlers } from './health/unprotected.js'
 import type { MessageRouter } from './messages/router.js'
 import type { NativeCluster, SeedCensus } from './native.js'
 import type { Keyring } from './operation/operator/keyring.js'
+import type { GossipOptions } from './options/gossip.js'
 import type { SlowCalls } from './state/slow-calls.js'
 
 /**
@@ -47,8 +48,8 @@ export interface ClusterInternals {
   /** The option `cluster`. */
   label?: string
   hasStorage?: boolean
-  /** The option `gossip.mode`. */
-  gossipMode?: string | undefined
+  /** The option `gossip`. */
+  gossip?: GossipOptions | undefined
   /** The option `failureDetector.threshold`. */
   phiThreshold?: number | undefined
 

@@ -115,9 +115,12 @@ test('an agent takes any option from --config and --set, and its other flags ove
   t.teardown(() => rmSync(directory, { recursive: true }))
   const file = join(directory, 'options.json')
   const options = { name: 'file', bind: '127.0.0.1:0', tags: { a: 'file', b: 'file', c: 'file' } }
-  writeFileSync(file, `\ufeff${JSON.stringify({ ...options, gossip: { mode: 'push', intervalMs: 50 } })}\r\n`)
+  writeFileSync(
+    file,
+    `\ufeff${JSON.stringify({ ...options, gossip: { style: 'push', intervalMs: 50 } })}\r\n`,
+  )
   const base = ['agent', '--http', '127.0.0.1:0', '--config', file]
-  const settings = ['tags.b=2', 'tags.c=set', "gossip.mode='pull'", 'limits.valueBytesMax=1_000']
+  const settings = ['tags.b=2', 'tags.c=set', "gossip.style='lazy-push'", 'limits.valueBytesMax=1_000']
   const agent = start([...base, ...settings.flatMap((one) => ['--set', one]), '--tag', 'c=flag'])
   t.teardown(() => void agent.process.kill())
   const [, url = '', seed = ''] = /^(\S+) .* at (\S+)/.exec(await agent.printed(/ready/)) ?? []
@@ -127,7 +130,7 @@ test('an agent takes any option from --config and --set, and its other flags ove
   const tooLong = await hearsay(['kv', 'set', 'k', 'x'.repeat(1_001)], { HEARSAY_HTTP: url })
   t.regex(tooLong.stderr, /at most 1000 bytes/)
   await hearsay(['kv', 'set', 'k', '1'], { HEARSAY_HTTP: url })
-  // In the mode pull, the agent announces a write, and its peer requests it.
+  // With lazy push, the agent announces a write, and its peer requests it.
   await until(() => other.state.has('k') && other.metrics().rumors.wantsSent > 0)
 
   const rejected = async (...args: string[]) => {

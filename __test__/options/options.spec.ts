@@ -218,12 +218,6 @@ test(
   /did you mean gossip\.rumor\.feedback\?$/,
 )
 
-test('gossip.mode and gossip.rumor are passed to the addon', (t) => {
-  const given = { mode: 'pull', rumor: { feedback: false, loss: 'coin', k: 3 } } as const
-  const native = nativeOptions(checkClusterOptions({ gossip: given }))
-  t.deepEqual(native.settings.slice(0, 4), ['gossip.mode', 'pull', 'gossip.rumor', 'false coin 3'])
-})
-
 test('rejects a string as storage', refused, { storage: '/tmp/x' }, O, /^storage must be an object/)
 test(
   'rejects storage without a path',
@@ -347,7 +341,7 @@ test('only the given options are passed to the addon', (t) => {
     checkClusterOptions({
       name: 'a',
       tags: { zone: 'x', role: 'y' },
-      gossip: { intervalMs: 100, mode: 'push-pull', rumor: 'adaptive' },
+      gossip: { intervalMs: 100, style: 'tree', rumor: 'adaptive' },
       failureDetector: { threshold: 9, patienceMs: 1000, model: 'exponential' },
       antiEntropy: { settleMs: 1000 },
       bandwidth: { bytesPerSecondMax: 10_000 },
@@ -363,8 +357,9 @@ test('only the given options are passed to the addon', (t) => {
     keys: [],
     tags: ['zone', 'x', 'role', 'y'],
     settings: [
+      ['gossip.style', 'tree'],
+      ['gossip.flush', 'true'],
       ['gossip.intervalMs', '100'],
-      ['gossip.mode', 'push-pull'],
       ['gossip.rumor', 'adaptive'],
       ['failureDetector.threshold', '9'],
       ['failureDetector.patienceMs', '1000'],

@@ -81,7 +81,7 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   const page = pages['wide-light']
   const self = tc.clusters[0] as Cluster
   await page.getByText(/All 5 had answered after \d+ ms/).waitFor()
-  await page.getByText('gossip: push-pull').waitFor()
+  await page.getByText('gossip: tree').waitFor()
   t.true(await page.locator('.members tr', { hasText: 'worker-1' }).getByText('role=worker').isVisible())
   const shares = self.ring().shares()
   t.deepEqual(

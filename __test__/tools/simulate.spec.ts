@@ -23,7 +23,7 @@ test('late writes and unanswered queries count in the latencies', async (t) => {
   const { figures } = await simulate({
     members: 4,
     scenario: { kind: 'rumor', writes: 2 },
-    config: { gossip: { mode: 'pull-only', fanout: 1, intervalMs: 60_000 } },
+    config: { gossip: { style: 'pull', fanout: 1, intervalMs: 60_000 } },
   })
   t.is(figures.late, 2)
   t.true(times(figures.allMs, 2) && (figures.allMs.median ?? 0) > 2_000)

@@ -1,4 +1,4 @@
-// Simulates writes in each gossip mode and cluster size, prints the figures, and draws docs/images/rounds.svg and
+// Simulates writes in each gossip style and cluster size, prints the figures, and draws docs/images/rounds.svg and
 // docs/images/modes.svg.
 //
 //   npm run bench -- modes [--built]
@@ -15,27 +15,26 @@ const ROUND_MS = 200
 const COLORS = { blue: '#0072b2', orange: '#d55e00', green: '#009e73', pink: '#cc79a7', black: '#1f2933' }
 /** As in the papers: one contact in each round, and a rumor that stays hot until all members have it. */
 const PURE_ROUNDS: Gossip = {
-  flush: false,
   fanout: 1,
   intervalMs: ROUND_MS,
   rumor: { feedback: false, loss: 'counter', k: 40 },
 }
-const STYLES: { style: Style; mode: Gossip['mode']; color: string }[] = [
-  { style: 'push', mode: 'push', color: COLORS.orange },
-  { style: 'pull', mode: 'pull-only', color: COLORS.pink },
-  { style: 'push-pull', mode: 'push-pull', color: COLORS.blue },
+const STYLES: { style: Style; color: string }[] = [
+  { style: 'push', color: COLORS.orange },
+  { style: 'pull', color: COLORS.pink },
+  { style: 'push-pull', color: COLORS.blue },
 ]
-/** The modes as they are deployed, with the flush and the default fanout. */
+/** The styles as they are deployed: with the default fanout, and with the flush if they have one. */
 const DEPLOYED: (Series & { gossip: Gossip })[] = [
-  { name: 'relay tree (default)', gossip: {}, color: COLORS.black },
+  { name: 'tree (default)', gossip: { style: 'tree' }, color: COLORS.black },
   {
-    name: 'push-pull with gossip.rumor',
-    gossip: { rumor: { feedback: true, loss: 'counter', k: 2 } },
+    name: 'push-pull with flush',
+    gossip: { style: 'push-pull', flush: true, rumor: { feedback: true, loss: 'counter', k: 2 } },
     color: COLORS.blue,
   },
-  { name: 'push', gossip: { mode: 'push' }, color: COLORS.orange, dashes: '8 5' },
-  { name: 'pull', gossip: { mode: 'pull' }, color: COLORS.green, dashes: '2 4' },
-  { name: 'pull-only', gossip: { mode: 'pull-only' }, color: COLORS.pink, dashes: '14 5' },
+  { name: 'push with flush', gossip: { style: 'push', flush: true }, color: COLORS.orange, dashes: '8 5' },
+  { name: 'lazy-push', gossip: { style: 'lazy-push' }, color: COLORS.green, dashes: '2 4' },
+  { name: 'pull', gossip: { style: 'pull' }, color: COLORS.pink, dashes: '14 5' },
 ]
 
 async function spread(config: ClusterOptions, members: number, writes: number): Promise<SimulatedSpread> {
@@ -53,8 +52,8 @@ function draw(file: string, series: readonly Series[], panels: Panel[]): void {
 const writesAt = (members: number): number => Math.min(40, Math.max(12, Math.round(5_000 / members)))
 
 /** Returns the mean rounds until all members have a write. Anti-entropy is too slow to help. */
-async function measuredRounds(mode: Gossip['mode'], members: number): Promise<number> {
-  const config = { gossip: { ...PURE_ROUNDS, mode }, antiEntropy: { settleMs: 60_000 } }
+async function measuredRounds(style: Style, members: number): Promise<number> {
+  const config = { gossip: { ...PURE_ROUNDS, style }, antiEntropy: { settleMs: 60_000 } }
   const { allMs } = await spread(config, members, writesAt(members))
   // The papers count the last round as a whole one, which adds half a round on average.
   return (allMs.mean ?? Number.NaN) / ROUND_MS + 0.5
@@ -64,11 +63,11 @@ async function compareRounds(): Promise<void> {
   const printRow = startTable('style', 'members', 'measured rounds', 'published rounds')
   const series: Series[] = []
   const lines: number[][] = []
-  for (const { style, mode, color } of STYLES) {
+  for (const { style, color } of STYLES) {
     const measured: number[] = []
     const published: number[] = []
     for (const members of SIZES) {
-      const rounds = [await measuredRounds(mode, members), publishedRounds(style, members)] as const
+      const rounds = [await measuredRounds(style, members), publishedRounds(style, members)] as const
       printRow(style, members, ...rounds.map((figure) => figure.toFixed(1)))
       measured.push(rounds[0])
       published.push(rounds[1])
@@ -80,7 +79,7 @@ async function compareRounds(): Promise<void> {
 }
 
 async function compareTraffic(): Promise<void> {
-  const printRow = startTable('mode', 'members', 'ms on a LAN', 'bytes per write', 'idle bytes per second')
+  const printRow = startTable('style', 'members', 'ms on a LAN', 'bytes per write', 'idle bytes per second')
   const results: SimulatedSpread[][] = []
   for (const { name, gossip } of DEPLOYED) {
     const bySize: SimulatedSpread[] = []

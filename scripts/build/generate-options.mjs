@@ -9,7 +9,6 @@ const TYPES = 'ts/options/options.ts'
 const OWN = {
   Interest: ["'adaptive' | RumorInterest", 'rumor'],
   Model: ['PhiModel', 'model'],
-  Mode: ["'push-pull' | 'push' | 'push-only' | 'pull' | 'pull-only'", 'mode'],
 }
 
 /** @typedef {{ path: string, doc: string, type: string, check: string }} Option */
@@ -144,7 +143,8 @@ function rows() {
     const [, meaning, range = '', fallback] = /^(.*\.) (?:([^;]*); )?[Dd]efault (.*)\.$/.exec(flat(doc)) ?? []
     if (fallback === undefined)
       throw new Error(`${TYPES}: the comment of ${group}${name} must end with its default`)
-    const cells = [`\`${group}${name}\``, grouped(fallback), grouped(range), linked(meaning)]
+    const prose = linked(meaning.replace(/^@deprecated/, 'Deprecated.'))
+    const cells = [`\`${group}${name}\``, grouped(fallback), grouped(range), prose]
     found.set(`${group}${name}`, `| ${cells.join(' | ')} |\n`)
   }
   return found

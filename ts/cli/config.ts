@@ -16,7 +16,7 @@ export const CONFIG_OPTIONS: Readonly<Record<string, OptionSpec>> = {
   set: {
     multiple: true,
     value: 'OPTION=VALUE',
-    help: 'an option of Cluster.start, such as gossip.mode=push or failureDetector.threshold=12; may be repeated',
+    help: 'an option of Cluster.start, such as gossip.style=push or failureDetector.threshold=12; may be repeated',
   },
 }
 

@@ -22,6 +22,7 @@ import { LEVELS, type Logger } from '../common/log.js'
 import { tags } from '../common/member.js'
 import { signal } from '../common/wait.js'
 import type { NativeCluster, StartOptions } from '../native.js'
+import { consistentGossip, engineGossip, mode } from './gossip.js'
 import type { ClusterOptions, PhiModel } from './options.js'
 
 /** Hints for option names that users guess or know from other libraries. Each completes "did you mean". */
@@ -43,11 +44,6 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
 
 /** Unprintable characters: controls, line separators and unpaired surrogates. */
 const UNPRINTABLE = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/u
-
-const modeName = oneOf('push-pull', 'push', 'pull', 'pull-only')
-
-/** Validates `gossip.mode`. A member in the mode `push` never pulls, so `push-only` is another name for it. */
-const mode: typeof modeName = (value, path) => modeName(value === 'push-only' ? 'push' : value, path)
 
 const name = only<string>(
   '1..128 bytes of printable UTF-8',
@@ -183,6 +179,17 @@ const rumor: Check<'adaptive' | Required<ReturnType<typeof demers>>> = (value, p
   throw wrong(path, "'adaptive' or { feedback, loss, k }", value)
 }
 
+const gossip = object({
+  // <gossip> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
+  style: oneOf('tree', 'push', 'pull', 'push-pull', 'lazy-push'),
+  intervalMs: integer(10, 60_000),
+  fanout: integer(1, 16),
+  flush: boolean,
+  rumor,
+  // </gossip>
+  mode,
+})
+
 const logger: Check<Logger> = (value, path) => {
   // Some loggers are functions with these methods. Reject a plain function, such as `console.log`, which
   // would never be called.
@@ -224,15 +231,7 @@ const cluster = object(
     tags,
     keys,
     profile: oneOf('local', 'lan', 'wan'),
-    gossip: object({
-      // <gossip> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
-      mode,
-      intervalMs: integer(10, 60_000),
-      fanout: integer(1, 16),
-      flush: boolean,
-      rumor,
-      // </gossip>
-    }),
+    gossip: consistentGossip(gossip),
     failureDetector: object({
       // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
       model,
@@ -396,6 +395,7 @@ const textOf = (value: unknown): string =>
 export function nativeOptions(options: CheckedOptions): StartOptions {
   const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, ...others } = options
   const { codec, logger, signal, lacksKeys, hasTildePath, extendsLeases, ...settings } = others
+  if (settings.gossip !== undefined) settings.gossip = engineGossip(settings.gossip)
   // `bytesPerSecondMax`, if set, is also the default limit for messages.
   const messageBytesPerSecondMax = settings.bandwidth?.bytesPerSecondMax
   if (messageBytesPerSecondMax !== undefined)

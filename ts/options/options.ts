@@ -70,33 +70,41 @@ export interface ClusterOptions {
     | {
         // <gossip> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
         /**
-         * How updates are gossiped (docs/concepts/how-it-works.md#push-and-pull). `'push-pull'` sends an
-         * update in full and later its ID, `'push'` (or `'push-only'`) always in full, and `'pull'` only its
-         * ID. With `'pull-only'`, members poll random peers in every round. Default `'push-pull'`.
+         * The gossip algorithm (docs/concepts/how-it-works.md#push-and-pull). `'tree'` forwards writes along
+         * a broadcast tree. `'push'`, `'pull'`, `'push-pull'` and `'lazy-push'` gossip with random peers.
+         * Default `'tree'`.
          */
-        mode?: 'push-pull' | 'push' | 'push-only' | 'pull' | 'pull-only' | undefined
+        style?: 'tree' | 'push' | 'pull' | 'push-pull' | 'lazy-push' | undefined
         /**
-         * Interval between gossip rounds while there are updates to send, and always if members poll. It
-         * affects small writes only if you also change `gossip.mode`, `gossip.rumor` or `gossip.flush`.
-         * 10..60000; default 200.
+         * Interval between gossip rounds while there are updates to send, and always if members poll. It does
+         * not affect small writes in the style `'tree'`. 10..60000; default 200.
          */
         intervalMs?: number | undefined
         /**
-         * Number of members that are contacted in each round. It affects small writes only if you also change
-         * `gossip.mode`, `gossip.rumor` or `gossip.flush`. 1..16; default 3.
+         * Number of members that are contacted in each round. It does not affect small writes in the style
+         * `'tree'`. 1..16; default 3.
          */
         fanout?: number | undefined
         /**
          * Sends a new write to peers immediately. With `false`, a write waits for the next gossip round at
-         * every hop, as in the literature, and does not use the relay tree. Default true.
+         * every hop, as in the literature. The style `'tree'` rejects `false`, and `'pull'` always waits for
+         * a poll. Default true, but false in the styles `'push'` and `'push-pull'`.
          */
         flush?: boolean | undefined
         /**
          * When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N
-         * members, and `{ feedback, loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
+         * members, and `{ feedback, loss, k }` follows Demers et al. 1987. The style `'tree'` accepts only
+         * `'adaptive'`. Default `'adaptive'`.
          */
         rumor?: 'adaptive' | RumorInterest | undefined
         // </gossip>
+        /**
+         * @deprecated Use `style` instead; setting both is rejected. `'push'` or `'push-only'` selects the style
+         * `'push'`, `'pull'` selects `'lazy-push'`, and `'pull-only'` selects `'pull'`. `'push-pull'` selects
+         * `'tree'`, or `'push-pull'` if you set a `rumor` rule or `flush: false`. Without `style`, `flush`
+         * defaults to true. Default `'push-pull'`.
+         */
+        mode?: 'push-pull' | 'push' | 'push-only' | 'pull' | 'pull-only' | undefined
       }
     | undefined
   /** How failed members are detected. */

@@ -29,7 +29,10 @@ export interface PhiOptions {
   minStdDevMs?: number | undefined
   /** Added to the mean interval, so that a pause of this length raises no suspicion. Default 0. */
   acceptablePauseMs?: number | undefined
-  /** The interval to assume until the second heartbeat, above 0. Default: phi is 0 until then. */
+  /**
+   * The interval to assume until the second heartbeat, above 0. By default phi is 0 until then, but the model
+   * `'pekko'` assumes 1,000.
+   */
   firstHeartbeatEstimateMs?: number | undefined
 }
 
@@ -57,7 +60,7 @@ const exchangeBuffer = new Float64Array(HEARTBEAT_BATCH_SIZE)
  * ```ts
  * import { PhiAccrualDetector } from 'hearsay'
  *
- * const detector = new PhiAccrualDetector({ threshold: 8 })
+ * const detector = new PhiAccrualDetector({ threshold: 8, firstHeartbeatEstimateMs: 1_000 })
  * socket.on('data', () => detector.heartbeat(performance.now()))
  * const isUp = detector.isAvailable(performance.now())
  * ```

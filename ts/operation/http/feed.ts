@@ -4,6 +4,7 @@ import { clearInterval, epochMs, performance, setInterval } from '../../common/t
 import type { ClusterRing } from '../../coordination/ring.js'
 import { internalsOf, limitReporterOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
+import { gossipNames } from '../../options/gossip.js'
 import type { OperatedCluster } from '../operated.js'
 import { queryNativeThreads, queryResponsiveMembers, type SilentMember } from '../operator/query.js'
 import { REPORTED_LOCKS_MAX } from '../operator/report.js'
@@ -105,13 +106,13 @@ export class EventFeed {
     })
     const cluster = this.#cluster
     const members = describeMembers(cluster, cluster.members({ liveness: 'all' }))
-    const { gossipMode = 'push-pull', phiThreshold = 8 } = internalsOf(cluster)
+    const { gossip, phiThreshold = 8 } = internalsOf(cluster)
     stream.send('snapshot', {
       self: cluster.self.name,
       members,
       root: cluster.root(),
       health: rankedHealth(cluster),
-      gossipMode,
+      ...gossipNames(gossip),
       phiThreshold,
     })
     if (options.log) for (const line of this.#recentLogLines) stream.send('log', line)

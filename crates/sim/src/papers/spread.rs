@@ -1,7 +1,7 @@
 //! Rounds until all members know an update: in a plain model of rounds, and with the protocol's own rumors.
 
 use hearsay_proto::Config;
-use hearsay_proto::config::{Interest, Loss, Mode};
+use hearsay_proto::config::{Interest, Loss, Style};
 use hearsay_proto::rng::Rng;
 
 use super::rounds::{self, Callers, Spread};
@@ -100,9 +100,9 @@ pub(super) fn of_rounds(effort: &Effort) -> Vec<Row> {
 
 /// A configuration that tells `peers` members in each round, and loses interest so slowly that all members
 /// get the update.
-fn persistent(mode: Mode, peers: usize) -> Config {
+fn persistent(style: Style, peers: usize) -> Config {
     let mut config = Config::lan();
-    config.gossip.mode = mode;
+    config.gossip.style = style;
     config.gossip.fanout = peers;
     config.gossip.flush_peers = peers;
     config.gossip.interest = Interest::Demers { feedback: false, loss: Loss::Counter, k: 60 };
@@ -111,7 +111,7 @@ fn persistent(mode: Mode, peers: usize) -> Config {
 
 /// Checks the protocol's rumors, one write at a time, in the [`large_model`]. Until all members know an
 /// update, they may need at most 1.1 times the rounds that the reference values have for the same number of
-/// calls. `pull-only` is the papers' own algorithm, so it may not be much faster either.
+/// calls. `pull` is the papers' own algorithm, so it may not be much faster either.
 pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
     let mut rows = Vec::new();
     for (size, n) in effort.sizes().into_iter().enumerate() {
@@ -119,25 +119,25 @@ pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
         let roster = large_model::roster(n);
         let kinds = [
             ("default", None, 3, Callers::PushPull),
-            ("push-pull", Some(Mode::PushPull), 1, Callers::PushPull),
-            ("push-pull", Some(Mode::PushPull), 2, Callers::PushPull),
-            ("push-pull", Some(Mode::PushPull), 4, Callers::PushPull),
-            ("push", Some(Mode::Push), 1, Callers::Push),
-            ("push", Some(Mode::Push), 3, Callers::Push),
-            ("pull", Some(Mode::Pull), 1, Callers::Pull),
-            ("pull", Some(Mode::Pull), 3, Callers::Pull),
-            ("pull-only", Some(Mode::PullOnly), 1, Callers::Pull),
-            ("pull-only", Some(Mode::PullOnly), 3, Callers::Pull),
+            ("push-pull", Some(Style::PushPull), 1, Callers::PushPull),
+            ("push-pull", Some(Style::PushPull), 2, Callers::PushPull),
+            ("push-pull", Some(Style::PushPull), 4, Callers::PushPull),
+            ("push", Some(Style::Push), 1, Callers::Push),
+            ("push", Some(Style::Push), 3, Callers::Push),
+            ("lazy-push", Some(Style::LazyPush), 1, Callers::Pull),
+            ("lazy-push", Some(Style::LazyPush), 3, Callers::Pull),
+            ("pull", Some(Style::Pull), 1, Callers::Pull),
+            ("pull", Some(Style::Pull), 3, Callers::Pull),
         ];
-        for (name, mode, peers, way) in kinds {
+        for (name, style, peers, way) in kinds {
             // A million members take long, so only the default is simulated with them.
-            if n > 100_000 && mode.is_some() || n == 100_000 && peers == 1 {
+            if n > 100_000 && style.is_some() || n == 100_000 && peers == 1 {
                 continue;
             }
             let mean_rounds = MEANS.iter().find(|m| (m.0, m.1) == (way, peers)).map(|m| m.2[size]);
             let median = || MEDIANS.iter().find(|m| (m.0, m.1) == (way, peers)).map(|m| m.2[size]);
             let Some(rounds) = mean_rounds.or_else(median) else { continue };
-            let config = mode.map_or(Config::lan(), |mode| persistent(mode, peers));
+            let config = style.map_or(Config::lan(), |style| persistent(style, peers));
             let tick_ms = config.gossip.interval.as_secs_f64() * 1e3;
             let spread = |run| large_model::spread(&config, &roster, 0.0, effort.seed << 16 ^ run);
             let spreads: Vec<large_model::Spread> = (0..runs as u64).map(spread).collect();
@@ -145,7 +145,7 @@ pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
             let mut row =
                 Row::new(format!("hearsay {name} f={peers}"), n, format!("{runs} writes, lean model"))
                     .at_most("ticks to all", ticks, rounds * 1.1);
-            if mode == Some(Mode::PullOnly) {
+            if style == Some(Style::Pull) {
                 // The reference values count the last round as a whole one.
                 let begun = mean(spreads.iter().map(|spread| (spread.all_ms() / tick_ms).ceil()));
                 row = row.near("rounds", begun, rounds, 0.1);
@@ -160,12 +160,12 @@ pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
 const PLOTTED: u64 = 20;
 
 /// Plots the share of the members that have an update against the time since it was written: along the relay
-/// tree, by rumors alone (mode `push`), and by serf's formula.
+/// tree, by rumors alone (style `push`), and by serf's formula.
 pub fn plot(seed: u64) -> Plot {
     // Ten points for each power of ten, from 0.1 ms to 10 s.
     let times: Vec<f64> = (-10..=40).map(|tenth| 10f64.powf(f64::from(tenth) / 10.0)).collect();
     let mut rumors = Config::lan();
-    rumors.gossip.mode = Mode::Push;
+    rumors.gossip.style = Style::Push;
     let mut curves = Vec::new();
     for (name, config) in [("hearsay", &Config::lan()), ("hearsay, push", &rumors)] {
         for n in [100, 1_000] {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_proto::config::{Interest, Loss, Mode};
+use hearsay_proto::config::{Interest, Loss, Style};
 use hearsay_proto::rng::Rng;
 
 use super::mean;
@@ -12,9 +12,9 @@ use super::rounds::{self, Callers};
 use crate::network::Loss as NetworkLoss;
 use crate::world::World;
 
-/// Each mode with the published algorithm that it implements, from the fastest to the slowest.
-const STYLES: [(Mode, Callers); 3] =
-    [(Mode::PushPull, Callers::PushPull), (Mode::PullOnly, Callers::Pull), (Mode::Push, Callers::Push)];
+/// Each style with the published algorithm that it implements, from the fastest to the slowest.
+const STYLES: [(Style, Callers); 3] =
+    [(Style::PushPull, Callers::PushPull), (Style::Pull, Callers::Pull), (Style::Push, Callers::Push)];
 const SIZES: [usize; 2] = [16, 256];
 const WRITES: usize = 100;
 /// How far the measured rounds may be from the published ones, as a fraction.
@@ -25,9 +25,9 @@ const ROUNDS_BETWEEN_WRITES: usize = 2;
 const HOT_ROUNDS: u8 = 40;
 
 /// Starts members that contact one peer in each round. Anti-entropy is too slow to help.
-fn start(mode: Mode, members: usize, loss: f64) -> World {
+fn start(style: Style, members: usize, loss: f64) -> World {
     let mut config = Config::lan();
-    (config.gossip.mode, config.gossip.flush, config.gossip.fanout) = (mode, false, 1);
+    (config.gossip.style, config.gossip.flush, config.gossip.fanout) = (style, false, 1);
     config.gossip.interest = Interest::Demers { feedback: false, loss: Loss::Counter, k: HOT_ROUNDS };
     config.anti_entropy.settle_secs = 60;
     let mut world = World::new(1987, members, config);
@@ -39,8 +39,8 @@ fn start(mode: Mode, members: usize, loss: f64) -> World {
 }
 
 /// The mean rounds until all members have a write. As in the papers, the last round counts as a whole one.
-fn measured_rounds(mode: Mode, members: usize, loss: f64) -> f64 {
-    let mut world = start(mode, members, loss);
+fn measured_rounds(style: Style, members: usize, loss: f64) -> f64 {
+    let mut world = start(style, members, loss);
     let mut spreading: Vec<String> = Vec::new();
     let mut total = 0;
     for round in 0..WRITES * ROUNDS_BETWEEN_WRITES + 2 * usize::from(HOT_ROUNDS) {
@@ -54,7 +54,7 @@ fn measured_rounds(mode: Mode, members: usize, loss: f64) -> f64 {
         total += spreading.len();
         spreading.retain(|key| world.lacking(key) > 0);
     }
-    assert!(spreading.is_empty(), "{mode:?}, {members} members, loss {loss}: {spreading:?} missed a member");
+    assert!(spreading.is_empty(), "{style:?}, {members} members, loss {loss}: {spreading:?} missed a member");
     assert!(world.checker.failures.is_empty(), "{:?}", world.checker.failures);
     total as f64 / WRITES as f64
 }
@@ -68,7 +68,7 @@ fn published_rounds(callers: Callers, members: usize) -> f64 {
 #[test]
 fn each_style_needs_the_published_rounds_and_push_pull_the_fewest() {
     for members in SIZES {
-        let measured = STYLES.map(|(mode, _)| measured_rounds(mode, members, 0.0));
+        let measured = STYLES.map(|(style, _)| measured_rounds(style, members, 0.0));
         let published = STYLES.map(|(_, callers)| published_rounds(callers, members));
         let figures = format!("{members} members: measured {measured:.2?}, published {published:.2?}");
         println!("{figures}");
@@ -83,7 +83,7 @@ fn each_style_needs_the_published_rounds_and_push_pull_the_fewest() {
 #[test]
 fn the_styles_keep_their_order_under_loss() {
     for members in SIZES {
-        let [push_pull, pull, push] = STYLES.map(|(mode, _)| measured_rounds(mode, members, 0.1));
+        let [push_pull, pull, push] = STYLES.map(|(style, _)| measured_rounds(style, members, 0.1));
         let figures = format!("{members} members: push-pull {push_pull}, pull {pull}, push {push}");
         println!("{figures}");
         assert!(push_pull < 0.8 * pull && pull < push, "{figures}");

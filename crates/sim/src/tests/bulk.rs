@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_proto::config::Mode;
+use hearsay_proto::config::Style;
 use hearsay_proto::record::Tree;
 use hearsay_proto::wire::Message;
 
@@ -191,7 +191,7 @@ fn a_limit_that_the_user_sets_holds_for_batches_and_datagrams_together() {
 #[test]
 fn no_batches_are_sent_under_a_low_bandwidth_limit_or_beside_a_member_without_the_tree() {
     let mut push = Config::lan();
-    push.gossip.mode = Mode::Push;
+    push.gossip.style = Style::Push;
     let limited = Config { bytes_per_second_max: 256_000, ..Config::wan() };
     for (config, other) in [(limited.clone(), limited), (Config::lan(), push)] {
         let mut world = World::new(1, 3, config);

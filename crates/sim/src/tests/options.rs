@@ -51,20 +51,20 @@ const GOSSIP: &[Row] = &[
     ("", latency, both(0.0..0.01)),
     ("fanout=1,intervalMs=2000", latency, both(0.0..0.01)),
     ("", copies, both(1.0..1.1)),
-    ("mode=pull", copies, both(1.0..1.1)),
-    ("mode=pull", polls, both(0.0..0.01)),
+    ("style=lazy-push", copies, both(1.0..1.1)),
+    ("style=lazy-push", polls, both(0.0..0.01)),
     // Each member sends 4 copies, and then `fanout` in each of 2 or 3 rounds.
-    ("mode=push", copies, [12.4..12.6, 13.2..13.4]),
-    ("mode=push,fanout=1", copies, [7.4..7.6, 7.0..7.2]),
-    ("mode=push,rumor=false counter 5", copies, [23.7..23.8, 19.3..19.5]),
+    ("style=push,flush=true", copies, [12.4..12.6, 13.2..13.4]),
+    ("style=push,flush=true,fanout=1", copies, [7.4..7.6, 7.0..7.2]),
+    ("style=push,flush=true,rumor=false counter 5", copies, [23.7..23.8, 19.3..19.5]),
     ("", polls, both(0.0..0.01)),
-    ("rumor=true counter 2", polls, both(14.9..15.1)),
-    ("flush=false,fanout=1", latency, [0.2..0.7, 0.8..1.4]),
-    ("mode=pull-only", copies, both(1.0..1.1)),
-    ("mode=pull-only", polls, both(14.9..15.1)),
-    ("mode=pull-only", latency, [0.1..0.4, 0.5..1.0]),
-    ("mode=pull-only,fanout=1", latency, [0.4..1.0, 1.2..2.2]),
-    ("mode=pull-only,intervalMs=100", latency, [0.05..0.2, 0.25..0.5]),
+    ("style=push-pull,rumor=true counter 2", polls, both(14.9..15.1)),
+    ("style=push-pull,flush=false,fanout=1", latency, [0.2..0.7, 0.8..1.4]),
+    ("style=pull", copies, both(1.0..1.1)),
+    ("style=pull", polls, both(14.9..15.1)),
+    ("style=pull", latency, [0.1..0.4, 0.5..1.0]),
+    ("style=pull,fanout=1", latency, [0.4..1.0, 1.2..2.2]),
+    ("style=pull,intervalMs=100", latency, [0.05..0.2, 0.25..0.5]),
 ];
 
 const ANTI_ENTROPY: &[Row] = &[
@@ -182,7 +182,9 @@ fn each_option_has_its_documented_effect() {
     for (group, rows) in GROUPS {
         let prefix = format!("| `{group}.");
         let manual = include_str!("../../../../docs/reference/options.md").lines();
-        for (name, _) in manual.filter_map(|line| line.strip_prefix(&prefix)?.split_once('`')) {
+        // TypeScript translates deprecated options, so the engine does not have them.
+        let current = manual.filter(|line| !line.contains("| Deprecated."));
+        for (name, _) in current.filter_map(|line| line.strip_prefix(&prefix)?.split_once('`')) {
             assert!(rows.iter().any(|row| row.0.contains(name)), "{group}.{name} has no row");
         }
         for (row, (options, measure, expected)) in rows.iter().enumerate() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::network::config;
 use super::{World, secs, value};
-use crate::shared::config::Mode;
+use crate::shared::config::Style;
 use crate::shared::member::Tags;
 
 /// The message kind of WANT in `wire/message.rs`.
@@ -29,9 +29,9 @@ fn no_want_is_sent_for_versions_that_were_overwritten_immediately() {
 
 /// Rewrites a key for 4 s among three members that are 40 ms apart. Returns the age of the stalest read in ms, and
 /// the number of requests that were retried to the end.
-fn rewrite_far_apart(mode: Mode, flush: bool, every_ms: u64, bytes: usize) -> (u64, u64) {
+fn rewrite_far_apart(style: Style, flush: bool, every_ms: u64, bytes: usize) -> (u64, u64) {
     let (mut world, mut config) = (World::new(), config());
-    (config.gossip.mode, config.gossip.flush) = (mode, flush);
+    (config.gossip.style, config.gossip.flush) = (style, flush);
     (world.datagram_delay, world.frame_delay) = (Duration::from_millis(40), Duration::from_millis(40));
     for name in ["a", "b", "c"] {
         let host = world.add_with(config.clone(), name, Tags::new(), 0);
@@ -52,17 +52,17 @@ fn rewrite_far_apart(mode: Mode, flush: bool, every_ms: u64, bytes: usize) -> (u
 #[test]
 fn a_pulled_key_stays_fresh_although_it_changes_within_each_round_trip() {
     let cases =
-        [(Mode::PullOnly, 20, 8), (Mode::PullOnly, 2, 8), (Mode::PullOnly, 20, 3_000), (Mode::Pull, 20, 8)];
-    let results = cases.map(|(mode, every_ms, bytes)| rewrite_far_apart(mode, true, every_ms, bytes));
+        [(Style::Pull, 20, 8), (Style::Pull, 2, 8), (Style::Pull, 20, 3_000), (Style::LazyPush, 20, 8)];
+    let results = cases.map(|(style, every_ms, bytes)| rewrite_far_apart(style, true, every_ms, bytes));
     assert!(results.iter().all(|&(stalest, given_up)| stalest <= 500 && given_up == 0), "{results:?}");
 }
 
 #[test]
 fn a_busy_key_stays_fresh_in_pure_rounds() {
-    for mode in [Mode::PushPull, Mode::Push, Mode::Pull] {
+    for style in [Style::PushPull, Style::Push, Style::LazyPush] {
         for bytes in [8, 3_000] {
-            let (stalest, given_up) = rewrite_far_apart(mode, false, 20, bytes);
-            assert!(stalest <= 500 && given_up == 0, "{mode:?}, {bytes} bytes: {stalest} ms, {given_up}");
+            let (stalest, given_up) = rewrite_far_apart(style, false, 20, bytes);
+            assert!(stalest <= 500 && given_up == 0, "{style:?}, {bytes} bytes: {stalest} ms, {given_up}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Tests the summaries of tapped packets.
 
 use super::*;
-use crate::shared::config::Mode;
+use crate::shared::config::Style;
 use crate::shared::record::Tree;
 use crate::time::Second;
 
@@ -46,7 +46,7 @@ fn only_the_tree_of_entries_has_details() {
 #[test]
 fn each_key_is_hot_only_while_its_own_rumor_is_gossiped() {
     let (mut world, mut config) = (World::new(), network::config());
-    config.gossip.mode = Mode::Push;
+    config.gossip.style = Style::Push;
     for name in ["a", "b"] {
         world.add_with(config.clone(), name, Tags::new(), 0);
     }

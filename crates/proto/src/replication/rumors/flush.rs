@@ -11,7 +11,7 @@ use super::content::{PayloadBuilder, PendingPayload};
 use super::hot::{CLAIMS, Item, Rumor, UNSENT_QUEUES};
 use crate::rng::Rng;
 use crate::shared::budget::{Budget, Class};
-use crate::shared::config::{GossipOptions, Mode};
+use crate::shared::config::{GossipOptions, Style};
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::time::Mono;
@@ -107,7 +107,7 @@ pub(super) fn add_to_datagram(content: &mut PayloadBuilder, rumor: &Rumor, in_fu
 impl Rumors {
     /// Whether entries travel only in gossip rounds, so that each hop can take a whole interval.
     pub fn waits_for_rounds(&self) -> bool {
-        self.gossip.mode == Mode::PullOnly || !self.gossip.flush
+        self.gossip.style == Style::Pull || !self.gossip.flush
     }
 
     /// Whether new entries go to `peer` without waiting for a gossip round.

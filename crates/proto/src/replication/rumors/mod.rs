@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use crate::rng::Rng;
 use crate::shared::budget::{BACKLOG_DELAY_MAX, Budget, Class, DATAGRAM_OVERHEAD};
-use crate::shared::config::{Config, GossipOptions, Interest, Mode};
+use crate::shared::config::{Config, GossipOptions, Interest, Style};
 use crate::shared::entry::{Entry, Key};
 use crate::shared::member::{Claim, Member, MemberId};
 use crate::shared::metrics::RumorMetrics;
@@ -203,13 +203,11 @@ impl Rumors {
     }
 
     fn put_record(&mut self, now: Now, record: Record, id: RumorId, hop: u8, own: bool, rng: &mut Rng) {
-        let in_full = match self.gossip.mode {
-            Mode::Push => true,
-            Mode::Pull | Mode::PullOnly => false,
-            Mode::PushPull if self.gossip.exchanges() && matches!(record, Record::Entry(_)) => {
-                hop != HOP_COLD
-            }
-            Mode::PushPull => {
+        let in_full = match self.gossip.style {
+            Style::Push => true,
+            Style::LazyPush | Style::Pull => false,
+            Style::PushPull if matches!(record, Record::Entry(_)) => hop != HOP_COLD,
+            Style::Tree | Style::PushPull => {
                 hop < self.spread.levels || (hop == self.spread.levels && rng.chance(self.spread.chance))
             }
         };

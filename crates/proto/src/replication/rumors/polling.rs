@@ -1,6 +1,6 @@
 //! Polls, with which a member requests the hot entries of random peers in every gossip round.
 //!
-//! In the mode `pull-only` (`R7`), a member announces entries unasked only to members that do not poll. In an
+//! In the style `pull` (`R7`), a member announces entries unasked only to members that do not poll. In an
 //! exchange (`R8`), it sends the IDs of its hot entries with the poll, so that entries move in both directions.
 
 use super::content::PayloadBuilder;
@@ -8,7 +8,7 @@ use super::flush::add_to_datagram;
 use super::hot::Rumor;
 use super::{DatagramPayload, RESPONSE_RESERVE_DATAGRAMS, Rumors};
 use crate::shared::budget::{Budget, Class};
-use crate::shared::config::Mode;
+use crate::shared::config::Style;
 use crate::shared::member::{MemberId, POLLS_RUMORS};
 use crate::shared::roster::Roster;
 use crate::shared::wire::{Message, message_bytes};
@@ -24,13 +24,13 @@ impl Rumors {
     /// left.
     pub fn stop_polling(&mut self) {
         if self.gossip.polls() {
-            self.gossip.mode = Mode::Pull;
+            self.gossip.style = Style::LazyPush;
         }
     }
 
     /// Whether `peer` gets entries or their IDs without polling for them.
     pub(super) fn announces_entries_to(&self, peer: MemberId, roster: &Roster) -> bool {
-        self.gossip.mode != Mode::PullOnly || !polls(peer, roster)
+        self.gossip.style != Style::Pull || !polls(peer, roster)
     }
 
     /// Polls the targets of the round that is starting. In an exchange with hot entries, the poll waits for

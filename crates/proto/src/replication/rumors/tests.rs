@@ -177,10 +177,10 @@ fn newer_version_replaces_the_rumor_and_restarts_its_rounds() {
 }
 
 #[test]
-fn claims_are_sent_in_full_in_every_mode_and_before_records() {
-    for mode in [Mode::Push, Mode::Pull, Mode::PushPull] {
+fn claims_are_sent_in_full_in_every_style_and_before_records() {
+    for style in [Style::Push, Style::LazyPush, Style::Tree] {
         let mut config = Config::lan();
-        config.gossip.mode = mode;
+        config.gossip.style = style;
         let mut b = harness_with(config, 100);
         let record = member(50);
         b.rumors.put_member(
@@ -200,13 +200,13 @@ fn claims_are_sent_in_full_in_every_mode_and_before_records() {
             .inspect(|(_, p)| assert_eq!(p.class, Class::Members))
             .map(|(_, p)| p.to.len())
             .sum();
-        assert_eq!(claims, 4 + 3 * 3, "{mode:?}");
-        let expected = match mode {
-            Mode::Push => (2 * 13, 0),
-            Mode::Pull | Mode::PullOnly => (0, 2 * 13),
-            Mode::PushPull => (2 * 4, 2 * 9),
+        assert_eq!(claims, 4 + 3 * 3, "{style:?}");
+        let expected = match style {
+            Style::Push => (2 * 13, 0),
+            Style::LazyPush | Style::Pull => (0, 2 * 13),
+            Style::Tree | Style::PushPull => (2 * 4, 2 * 9),
         };
-        assert_eq!((full_records(&all), ids(&all)), expected, "{mode:?}");
+        assert_eq!((full_records(&all), ids(&all)), expected, "{style:?}");
     }
 }
 
@@ -390,7 +390,7 @@ fn member_without_peers_sends_nothing_and_keeps_no_rumors() {
 #[test]
 fn with_feedback_a_rumor_stays_hot_until_contacts_are_useless() {
     let mut config = Config::lan();
-    config.gossip.mode = Mode::Pull;
+    config.gossip.style = Style::LazyPush;
     config.gossip.interest = Interest::Demers { feedback: true, loss: Loss::Counter, k: 2 };
     let mut b = harness_with(config, 100);
     let news = entry("k", 1);
@@ -429,7 +429,7 @@ fn with_feedback_a_rumor_stays_hot_until_contacts_are_useless() {
 /// A member that exchanges summaries in pure rounds, with `count` local writes that are ready to be offered.
 fn exchanging(count: usize) -> (Harness, Vec<RumorId>) {
     let mut config = Config::lan();
-    config.gossip.flush = false;
+    (config.gossip.style, config.gossip.flush) = (Style::PushPull, false);
     let mut b = harness_with(config, 100);
     let entries: Vec<Arc<Entry>> = (0..count).map(|n| entry(&format!("k{n}"), 1)).collect();
     for news in &entries {

@@ -10,7 +10,7 @@ use super::hot::Item;
 use super::{Rumors, next_tick};
 use crate::rng::Rng;
 use crate::shared::budget::{Budget, Class};
-use crate::shared::config::{Interest, Mode};
+use crate::shared::config::{Interest, Style};
 use crate::shared::roster::Roster;
 use crate::time::Mono;
 
@@ -69,7 +69,7 @@ impl Rumors {
     /// Decides from the peers' feedback since the last gossip round whether to stop gossiping a rumor. If so,
     /// removes the rumor and returns `true`.
     fn goes_cold(&mut self, number: u64, rule: Rule, rng: &mut Rng) -> bool {
-        let (pushed, exchanges) = (self.gossip.mode == Mode::Push, self.gossip.exchanges());
+        let (pushed, exchanges) = (self.gossip.style == Style::Push, self.gossip.exchanges());
         let Some(rumor) = self.hot.get_mut(number).filter(|rumor| !matches!(rumor.item, Item::Claim(_)))
         else {
             return false;
@@ -101,7 +101,7 @@ impl Rumors {
         let mut content = PayloadBuilder::new(self.max_payload);
         self.fill_tick(&mut content, tree);
         let may_piggyback_entries = tree == 0
-            && self.gossip.mode != Mode::PullOnly
+            && self.gossip.style != Style::Pull
             && self.flush_queues[1].pending.is_none()
             && budget.available(now, Class::Entries)
                 >= (self.max_payload + self.overhead) * self.tick_peers[tree].len();
@@ -112,7 +112,7 @@ impl Rumors {
     }
 
     fn fill_tick(&mut self, content: &mut PayloadBuilder, tree: usize) {
-        let in_full = self.gossip.mode == Mode::Push;
+        let in_full = self.gossip.style == Style::Push;
         let demers = matches!(self.gossip.interest, Interest::Demers { .. });
         let mut rounds = self.spread.rounds;
         if tree == 1 && self.waits_for_rounds() {

@@ -22,19 +22,21 @@ use setting::{Above, ValidRange, choices, options};
 
 pub use setting::{ConfigError, Setting};
 
-/// How records are gossiped (`gossip.mode`). In every mode, liveness claims are sent in full, and
+/// How records are gossiped (`gossip.style`). In every style, liveness claims are sent in full, and
 /// anti-entropy repairs what gossip misses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mode {
-    /// New records are sent in full. Older ones are announced by ID, and members request those that they
-    /// lack.
-    PushPull,
+pub enum Style {
+    /// Records follow the relay tree. Rumors are its fallback: new ones are sent in full, and older ones are
+    /// announced by ID.
+    Tree,
     /// Records are always sent in full.
     Push,
-    /// Records are only announced by ID, and members request those that they lack.
-    Pull,
     /// Members poll random peers for the IDs of new entries (`R7`).
-    PullOnly,
+    Pull,
+    /// Members exchange entries with random peers in both directions (`R8`).
+    PushPull,
+    /// Records are only announced by ID, and members request those that they lack.
+    LazyPush,
 }
 
 /// How a member decides to stop gossiping a rumor, after Demers et al. (1987).
@@ -75,7 +77,7 @@ pub enum Bootstrap {
 
 choices! {
     Bootstrap { "auto" = Auto, "manual" = Manual }
-    Mode { "push-pull" = PushPull, "push" = Push, "pull" = Pull, "pull-only" = PullOnly }
+    Style { "tree" = Tree, "push" = Push, "pull" = Pull, "push-pull" = PushPull, "lazy-push" = LazyPush }
     Loss { "coin" = Coin, "counter" = Counter }
     Model { "normal" = Normal, "exponential" = Exponential, "pekko" = Pekko }
 }
@@ -97,26 +99,27 @@ options! {
     /// Settings for the replication of records.
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct GossipOptions {
-        /// How updates are gossiped (docs/concepts/how-it-works.md#push-and-pull). `'push-pull'` sends an update in full
-        /// and later its ID, `'push'` (or `'push-only'`) always in full, and `'pull'` only its ID. With
-        /// `'pull-only'`, members poll random peers in every round.
-        pub mode: Mode = Mode::PushPull => "gossip.mode",
-        /// Interval between gossip rounds while there are updates to send, and always if members poll. It
-        /// affects small writes only if you also change `gossip.mode`, `gossip.rumor` or `gossip.flush`.
+        /// The gossip algorithm (docs/concepts/how-it-works.md#push-and-pull). `'tree'` forwards writes along a
+        /// broadcast tree. `'push'`, `'pull'`, `'push-pull'` and `'lazy-push'` gossip with random peers.
+        pub style: Style = Style::Tree => "gossip.style",
+        /// Interval between gossip rounds while there are updates to send, and always if members poll. It does
+        /// not affect small writes in the style `'tree'`.
         pub interval: Duration = ms(200) => "gossip.intervalMs" in 10..=60_000,
-        /// Number of members that are contacted in each round. It affects small writes only if you also change
-        /// `gossip.mode`, `gossip.rumor` or `gossip.flush`.
+        /// Number of members that are contacted in each round. It does not affect small writes in the style
+        /// `'tree'`.
         pub fanout: usize = 3 => "gossip.fanout" in 1..=16,
+        // `ts/options/gossip.ts` applies the default of each style.
         /// Sends a new write to peers immediately. With `false`, a write waits for the next gossip round at every
-        /// hop, as in the literature, and does not use the relay tree.
+        /// hop, as in the literature. The style `'tree'` rejects `false`, and `'pull'` always waits for a poll.
+        /// Default true, but false in the styles `'push'` and `'push-pull'`.
         pub flush: bool = true => "gossip.flush",
         /// Number of members to which a new rumor is sent without waiting for a gossip round.
         pub flush_peers: usize = 4 => in 1..=16,
         /// When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N
-        /// members, and `{ feedback, loss, k }` follows Demers et al. 1987. Default `'adaptive'`.
+        /// members, and `{ feedback, loss, k }` follows Demers et al. 1987. The style `'tree'` accepts only
+        /// `'adaptive'`. Default `'adaptive'`.
         pub interest: Interest = Interest::Adaptive => "gossip.rumor",
-        /// Enables the relay tree, which also requires push-pull mode, adaptive interest and the flush.
-        /// Simulations disable it to get a member that does not relay.
+        /// Simulations disable this to get a member that has the style `Tree`, but does not relay.
         #[doc(hidden)]
         pub relay: bool = true,
         /// Size ratio between consecutive blocks of the relay tree (`T2`). Must be odd and at least 3.
@@ -132,17 +135,25 @@ impl GossipOptions {
 
     /// Whether records are replicated along the relay tree.
     pub(crate) fn has_tree(&self) -> bool {
-        self.relay && self.mode == Mode::PushPull && !self.exchanges()
+        self.relay && self.style == Style::Tree
     }
 
     /// Whether each gossip round exchanges entries with random peers in both directions (`R8`).
     pub(crate) fn exchanges(&self) -> bool {
-        self.mode == Mode::PushPull && (self.interest != Interest::Adaptive || !self.flush)
+        self.style == Style::PushPull
     }
 
     /// Whether a member polls its peers in every gossip round, and responds to their polls (`R7`, `R8`).
     pub fn polls(&self) -> bool {
-        self.mode == Mode::PullOnly || self.exchanges()
+        matches!(self.style, Style::Pull | Style::PushPull)
+    }
+
+    /// Rejects the settings that only the random styles have.
+    fn check_style(&self) -> Result<(), ConfigError> {
+        if self.style == Style::Tree && (!self.flush || self.interest != Interest::Adaptive) {
+            return Err(ConfigError { path: "gossip.style", must: "push, pull, push-pull or lazy-push" });
+        }
+        Ok(())
     }
 }
 
@@ -509,7 +520,7 @@ impl Config {
         if is_known { self.check() } else { Err(ConfigError { path: "the list of options", must: "" }) }
     }
 
-    /// Validates the fields that have a range.
+    /// Validates the fields that have a range, and the settings of the gossip style.
     ///
     /// # Errors
     /// [`ConfigError`] naming the first invalid field.
@@ -519,6 +530,7 @@ impl Config {
         }
         self.detector.check_ranges()?;
         self.gossip.check_ranges()?;
+        self.gossip.check_style()?;
         self.anti_entropy.check_ranges()?;
         self.limits.check_ranges()?;
         self.check_ranges()

@@ -13,9 +13,7 @@ fn set_parses_options_by_their_public_names() {
     assert_eq!(with("failureDetector.patienceMs", "1500").unwrap().detector.patience, ms(1_500));
     assert_eq!(with("failureDetector.model", "pekko").unwrap().detector.model, Model::Pekko);
     assert!(!with("failureDetector.lines", "false").unwrap().detector.lines);
-    assert_eq!(with("gossip.mode", "pull").unwrap().gossip.mode, Mode::Pull);
-    let rumor = Interest::Demers { feedback: false, loss: Loss::Coin, k: 3 };
-    assert_eq!(with("gossip.rumor", "false coin 3").unwrap().gossip.interest, rumor);
+    assert_eq!(with("gossip.style", "lazy-push").unwrap().gossip.style, Style::LazyPush);
     assert_eq!(with("antiEntropy.settleMs", "4000").unwrap().anti_entropy.settle_secs, 4);
     assert_eq!(with("joinTimeoutMs", "20").unwrap().join_timeout, ms(20));
     assert_eq!(with("locks.blockedMaxMs", "2000").unwrap().locks.blocked_max, 2_000_000);
@@ -32,7 +30,7 @@ fn set_rejects_unknown_options_and_invalid_values() {
         ("failureDetector.threshold", "NaN"),
         ("antiEntropy.settleMs", "1500"),
         ("antiEntropy.settleMs", "61000"),
-        ("gossip.mode", "shout"),
+        ("gossip.style", "shout"),
         ("gossip.rumor", "true coin 0"),
         ("limits.storeBytesMax", "1023"),
         ("locks.blockedMaxMs", "999"),
@@ -44,6 +42,17 @@ fn set_rejects_unknown_options_and_invalid_values() {
     }
     let error = with("gossip.fanout", "20").unwrap_err();
     assert_eq!(error.to_string(), "gossip.fanout must be in 1..=16");
+}
+
+#[test]
+fn only_random_styles_have_pure_rounds_and_stopping_rules() {
+    let mut config = with("gossip.style", "push").unwrap();
+    for (path, text) in [("gossip.flush", "false"), ("gossip.rumor", "false coin 3")] {
+        assert_eq!(with(path, text).unwrap_err().path, "gossip.style");
+        assert_eq!(config.set(path, text), Ok(()));
+    }
+    let rumor = Interest::Demers { feedback: false, loss: Loss::Coin, k: 3 };
+    assert_eq!((config.gossip.flush, config.gossip.interest), (false, rumor));
 }
 
 #[test]

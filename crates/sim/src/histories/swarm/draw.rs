@@ -169,7 +169,7 @@ pub fn draw(seed: u64) -> Case {
         _ => 25 + rng.below(40),
     };
     let length_ms = 15_000 + rng.below(75_000) as u64;
-    let mode = ["push-pull", "push-pull", "push", "pull"][rng.below(4)];
+    let style = ["tree", "tree", "push", "lazy-push"][rng.below(4)];
     let patience_ms = [2_000, 4_000, 4_000, 8_000][rng.below(4)];
     let bytes_per_second = [250_000_000, 256_000, 60_000][rng.below(3)];
     let mut draw = Draw { rng, members, length_ms, schedule: Vec::new() };
@@ -190,13 +190,13 @@ pub fn draw(seed: u64) -> Case {
     });
     jump(&mut apart, members, length_ms, &mut draw.schedule);
     let disks = draw.rng.chance(0.3);
-    let mode = if draw.rng.chance(0.15) { "mixed" } else { mode }.to_owned();
+    let style = if draw.rng.chance(0.15) { "mixed" } else { style }.to_owned();
     let rumor =
         if draw.rng.chance(0.6) { RUMORS[0] } else { RUMORS[draw.rng.below(RUMORS.len())] }.to_owned();
     Case {
         seed,
         members,
-        mode,
+        style,
         rumor,
         patience_ms,
         bytes_per_second,

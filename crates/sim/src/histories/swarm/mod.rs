@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_proto::config::{Interest, Mode, RepairRule, Setting};
+use hearsay_proto::config::{Interest, RepairRule, Setting, Style};
 use hearsay_proto::entry::{Entry, Key};
 use hearsay_proto::record::Hashes;
 use hearsay_proto::{Config, Gossip};
@@ -45,8 +45,8 @@ pub struct Case {
     /// Seed of the world.
     pub seed: u64,
     pub members: usize,
-    /// "push-pull", "push", "pull", or "mixed": members in turn.
-    pub mode: String,
+    /// A value of `gossip.style`, or "mixed": members in turn. All styles flush.
+    pub style: String,
     /// When members stop passing an update on, as the option `gossip.rumor` says it.
     pub rumor: String,
     pub patience_ms: u64,
@@ -85,13 +85,24 @@ pub fn kind(failure: &str) -> String {
     failure.chars().filter(|c| !c.is_ascii_digit()).take(60).collect()
 }
 
+/// Sets the style and its stopping rule. The tree has no such rule, so push-pull replaces it if there is one.
+fn set_gossip(config: &mut Config, style: Style, interest: Interest) {
+    let replaces_tree = style == Style::Tree && interest != Interest::Adaptive;
+    config.gossip.style = if replaces_tree { Style::PushPull } else { style };
+    config.gossip.interest = interest;
+}
+
 impl Case {
+    fn interest(&self) -> Interest {
+        Interest::read(&self.rumor).unwrap_or(Interest::Adaptive)
+    }
+
     fn config(&self) -> Config {
         let mut config = Config::lan();
         config.detector.patience = Duration::from_millis(self.patience_ms);
         config.bytes_per_second_max = self.bytes_per_second;
-        config.gossip.mode = Mode::read(&self.mode).unwrap_or(config.gossip.mode);
-        config.gossip.interest = Interest::read(&self.rumor).unwrap_or(config.gossip.interest);
+        let style = Style::read(&self.style).unwrap_or(Style::Tree);
+        set_gossip(&mut config, style, self.interest());
         config.hashes = self.hashes;
         if self.small_tables {
             let limits = &mut config.limits;
@@ -106,13 +117,11 @@ impl Case {
     /// A world of its members, which start one after the other.
     fn start(&self, prepare: impl FnOnce(&mut World)) -> World {
         let mut world = World::new(self.seed, self.members, self.config());
-        if self.mode == "mixed" {
+        if self.style == "mixed" {
             for host in 0..self.members {
                 let mut config = self.config();
-                config.gossip.mode = [Mode::PushPull, Mode::Push, Mode::Pull][host % 3];
-                if host % 2 == 1 {
-                    config.gossip.interest = Interest::Adaptive;
-                }
+                let interest = if host % 2 == 1 { Interest::Adaptive } else { self.interest() };
+                set_gossip(&mut config, [Style::Tree, Style::Push, Style::LazyPush][host % 3], interest);
                 world.configure(host, config);
             }
         }

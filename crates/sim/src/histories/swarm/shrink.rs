@@ -96,7 +96,7 @@ mod tests {
         let case = Case {
             seed: 1,
             members: 30,
-            mode: "push-pull".into(),
+            style: "tree".into(),
             rumor: "adaptive".into(),
             patience_ms: 4_000,
             bytes_per_second: 256_000,

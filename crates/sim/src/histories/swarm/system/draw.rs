@@ -86,7 +86,7 @@ pub fn draw(seed: u64, without: Option<Rule>) -> Case {
     Case {
         seed,
         members,
-        mode: "push-pull".to_owned(),
+        style: "tree".to_owned(),
         rumor: "adaptive".to_owned(),
         patience_ms: defaults.detector.patience.as_millis() as u64,
         bytes_per_second: defaults.bytes_per_second_max,

@@ -5,16 +5,24 @@ import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const variants: Record<string, NonNullable<ClusterOptions['gossip']>> = {
-  push: { mode: 'push' },
-  pull: { mode: 'pull' },
-  'Demers, feedback and counter': { mode: 'push', rumor: { feedback: true, loss: 'counter', k: 2 } },
-  'Demers, blind and coin': { rumor: { feedback: false, loss: 'coin', k: 2 } },
+  push: { style: 'push', flush: true },
+  'lazy push': { style: 'lazy-push' },
+  'Demers, feedback and counter': {
+    style: 'push',
+    flush: true,
+    rumor: { feedback: true, loss: 'counter', k: 2 },
+  },
+  'Demers, blind and coin': {
+    style: 'push-pull',
+    flush: true,
+    rumor: { feedback: false, loss: 'coin', k: 2 },
+  },
 }
 
 staggerTests()
 
 for (const [name, gossip] of Object.entries(variants)) {
-  test(`a cluster converges in gossip mode ${name}`, async (t) => {
+  test(`a cluster converges in gossip style ${name}`, async (t) => {
     await using test = await createSteadyCluster(5, { gossip })
     const [a, b] = test.clusters
     for (let key = 0; key < 20; key++) a?.state.set(`k${key}`, { key })
@@ -22,13 +30,14 @@ for (const [name, gossip] of Object.entries(variants)) {
     await test.converged({ timeoutMs: 60_000 })
     for (const cluster of test.clusters) t.is(cluster.state.size, 21)
     const { idsSent = 0, recordsSent = 0 } = a?.metrics().rumors ?? {}
-    t.true(gossip.mode === 'pull' ? idsSent > recordsSent : recordsSent >= 20, name)
+    t.true(gossip.style === 'lazy-push' ? idsSent > recordsSent : recordsSent >= 20, name)
   })
 }
 
-test('members of different modes converge', async (t) => {
-  const modes = ['push', 'pull', 'push-pull', 'pull-only', 'pull-only', 'push-pull'] as const
-  await using test = await createSteadyCluster(6, (i) => ({ gossip: { mode: modes[i] } }))
+test('members of different styles converge, also with one that sets a mode', async (t) => {
+  const styles = ['tree', 'push', 'pull', 'push-pull', 'lazy-push'] as const
+  const gossips = [...styles.map((style) => ({ style })), { mode: 'pull-only' } as const]
+  await using test = await createSteadyCluster(6, (i) => ({ gossip: gossips[i] }))
   test.clusters.forEach((cluster, i) => void cluster.state.set(`from/${i}`, i))
   await test.converged({ timeoutMs: 60_000 })
   for (const cluster of test.clusters) t.is(cluster.state.size, 6)
@@ -36,7 +45,7 @@ test('members of different modes converge', async (t) => {
 
 test('in pure rounds, a write moves only when one of two members starts an exchange', async (t) => {
   await using test = await createSteadyCluster(2, (i) => ({
-    gossip: { flush: false, intervalMs: i === 0 ? 50 : 60_000 },
+    gossip: { style: 'push-pull', intervalMs: i === 0 ? 50 : 60_000 },
     antiEntropy: { settleMs: 60_000 },
     failureDetector: { patienceMs: 30_000 },
   }))

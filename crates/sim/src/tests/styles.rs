@@ -1,21 +1,22 @@
-//! Tests all values of `gossip.mode` and `gossip.rumor`: anti-entropy must repair what rumors miss.
+//! Tests all values of `gossip.style` and `gossip.rumor`: anti-entropy must repair what rumors miss.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_proto::config::{Interest, Loss, Mode};
+use hearsay_proto::config::{Interest, Loss, Style};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::wire::Message;
 
 use crate::network::Loss as NetworkLoss;
 use crate::world::{MemberEvent, World};
 
-const MODES: [Mode; 4] = [Mode::PushPull, Mode::Push, Mode::Pull, Mode::PullOnly];
+const RANDOM_STYLES: [Style; 4] = [Style::PushPull, Style::Push, Style::LazyPush, Style::Pull];
+const STYLES: [Style; 5] = [Style::Tree, Style::PushPull, Style::Push, Style::LazyPush, Style::Pull];
 
-fn config(mode: Mode, interest: Interest) -> Config {
+fn config(style: Style, interest: Interest) -> Config {
     let mut config = Config::lan();
-    (config.gossip.mode, config.gossip.interest) = (mode, interest);
+    (config.gossip.style, config.gossip.interest) = (style, interest);
     config
 }
 
@@ -73,20 +74,23 @@ fn converges(what: &str, world: &mut World, loss: f64) -> Sent {
 }
 
 #[test]
-fn each_mode_and_each_loss_of_interest_converges() {
-    for mode in MODES {
-        for interest in variants() {
-            let what = format!("{mode:?} {interest:?}");
+fn each_style_and_each_loss_of_interest_converges() {
+    for style in STYLES {
+        let interests = if style == Style::Tree { vec![Interest::Adaptive] } else { variants() };
+        for interest in interests {
+            let what = format!("{style:?} {interest:?}");
             for loss in [0.0, 0.2] {
-                let mut world = World::new(3, 20, config(mode, interest));
+                let mut world = World::new(3, 20, config(style, interest));
                 let sent = converges(&what, &mut world, loss);
                 assert_eq!(sent.hot, 0, "{what}: rumors grow cold");
-                match mode {
+                match style {
                     // At least 19 small records go to 19 others each. Only the large record is announced by
                     // its id.
-                    Mode::Push => assert!(sent.ids < sent.records, "{what}: {sent:?}"),
-                    Mode::Pull | Mode::PullOnly => assert!(sent.ids > sent.records, "{what}: {sent:?}"),
-                    Mode::PushPull => assert!(sent.records > 0 && sent.ids > 0, "{what}: {sent:?}"),
+                    Style::Push => assert!(sent.ids < sent.records, "{what}: {sent:?}"),
+                    Style::LazyPush | Style::Pull => assert!(sent.ids > sent.records, "{what}: {sent:?}"),
+                    Style::Tree | Style::PushPull => {
+                        assert!(sent.records > 0 && sent.ids > 0, "{what}: {sent:?}")
+                    }
                 }
             }
         }
@@ -94,12 +98,13 @@ fn each_mode_and_each_loss_of_interest_converges() {
 }
 
 #[test]
-fn members_of_different_modes_converge() {
+fn members_of_different_styles_converge() {
     for (seed, loss) in [(1, 0.0), (2, 0.2)] {
         let mut world = World::new(seed, 27, Config::lan());
         let variants = variants();
-        for host in 0..27 {
-            let mut config = config(MODES[host % 4], variants[host / 3]);
+        // The first member keeps the relay tree.
+        for host in 1..27 {
+            let mut config = config(RANDOM_STYLES[host % 4], variants[host / 3]);
             config.gossip.flush = host % 5 != 1;
             world.configure(host, config);
         }
@@ -113,7 +118,7 @@ fn members_of_different_modes_converge() {
 fn feedback_comes_from_members_that_do_not_count_it() {
     let feedback = Interest::Demers { feedback: true, loss: Loss::Counter, k: 1 };
     let mut world = World::new(5, 10, Config::lan());
-    world.configure(0, config(Mode::Push, feedback));
+    world.configure(0, config(Style::Push, feedback));
     world.start_whole(10);
     world.run(Duration::from_secs(5));
     world.command(0, |g, now| g.set(now, b"k", Arc::from(&b"v"[..]), None).is_ok());
@@ -124,16 +129,16 @@ fn feedback_comes_from_members_that_do_not_count_it() {
 }
 
 #[test]
-fn claims_are_pushed_in_every_mode() {
-    for mode in MODES {
-        let mut world = World::new(4, 50, config(mode, Interest::Adaptive));
+fn claims_are_pushed_in_every_style() {
+    for style in STYLES {
+        let mut world = World::new(4, 50, config(style, Interest::Adaptive));
         world.start_whole(50);
         world.run(Duration::from_secs(10));
         let from = world.member_events.len();
         world.crash(17);
         let found = world.run_until(Duration::from_secs(12), Duration::from_millis(50), World::views_full);
-        assert!(found.is_some(), "{mode:?}");
-        // All members must know of a suspicion soon, in whatever mode records are spread.
+        assert!(found.is_some(), "{style:?}");
+        // All members must know of a suspicion soon, in whatever style records are spread.
         let suspected: Vec<f64> = world.member_events[from..]
             .iter()
             .filter(|t| t.event == MemberEvent::Suspected)
@@ -142,18 +147,18 @@ fn claims_are_pushed_in_every_mode() {
         let (first, last) = suspected.iter().fold((f64::MAX, 0f64), |(a, b), &t| (a.min(t), b.max(t)));
         assert!(
             suspected.len() >= 49 && last - first < 400.0,
-            "{mode:?}: {} in {}",
+            "{style:?}: {} in {}",
             suspected.len(),
             last - first
         );
     }
 }
 
-/// Starts a cluster whose first `polling` members have the mode `pull-only`. Anti-entropy is too slow to help.
-fn polling_cluster(members: usize, polling: usize, others: Mode, interval: Duration) -> World {
+/// Starts a cluster whose first `polling` members have the style `pull`. Anti-entropy is too slow to help.
+fn polling_cluster(members: usize, polling: usize, others: Style, interval: Duration) -> World {
     let mut world = World::new(6, members, Config::lan());
     for host in 0..members {
-        let mut config = config(if host < polling { Mode::PullOnly } else { others }, Interest::Adaptive);
+        let mut config = config(if host < polling { Style::Pull } else { others }, Interest::Adaptive);
         (config.gossip.interval, config.anti_entropy.settle_secs) = (interval, 60);
         world.configure(host, config);
     }
@@ -163,8 +168,8 @@ fn polling_cluster(members: usize, polling: usize, others: Mode, interval: Durat
 }
 
 #[test]
-fn pull_only_announces_entries_only_when_polled() {
-    let mut world = polling_cluster(20, 20, Mode::PullOnly, Duration::from_millis(200));
+fn pull_announces_entries_only_when_polled() {
+    let mut world = polling_cluster(20, 20, Style::Pull, Duration::from_millis(200));
     let addresses: Vec<_> = (0..20).map(|host| world.address(host)).collect();
     let seen = world.collect_sent(move |(polls, unasked): &mut (Vec<_>, usize), sent| {
         let from = addresses[sent.from];
@@ -189,7 +194,7 @@ fn pull_only_announces_entries_only_when_polled() {
 
 #[test]
 fn rumors_pass_between_members_that_poll_and_members_that_do_not() {
-    for others in [Mode::PushPull, Mode::Push, Mode::Pull] {
+    for others in [Style::Tree, Style::Push, Style::LazyPush] {
         for polling in [1, 6, 11] {
             let mut world = polling_cluster(12, polling, others, Duration::from_millis(200));
             world.write(0, "a", vec![1]);
@@ -202,7 +207,7 @@ fn rumors_pass_between_members_that_poll_and_members_that_do_not() {
 
 #[test]
 fn an_awaited_write_does_not_wait_for_a_polling_round() {
-    let mut world = polling_cluster(5, 5, Mode::PullOnly, Duration::from_secs(60));
+    let mut world = polling_cluster(5, 5, Style::Pull, Duration::from_secs(60));
     world.write(0, "k", vec![1]);
     world.run(Duration::from_millis(50));
     assert_eq!(world.lacking("k"), 4);
@@ -213,27 +218,27 @@ fn an_awaited_write_does_not_wait_for_a_polling_round() {
 
 #[test]
 fn the_last_write_of_a_polling_member_spreads_when_it_leaves() {
-    let mut world = polling_cluster(12, 12, Mode::PullOnly, Duration::from_millis(200));
+    let mut world = polling_cluster(12, 12, Style::Pull, Duration::from_millis(200));
     world.write(0, "k", vec![1]);
     world.command(0, |g, now| g.leave(now, Duration::from_secs(5)));
     world.run(Duration::from_secs(2));
     assert_eq!(world.lacking("k"), 0);
 }
 
-fn pure_rounds(mode: Mode, interval: Duration) -> Config {
-    let mut config = config(mode, Interest::Adaptive);
+fn pure_rounds(style: Style, interval: Duration) -> Config {
+    let mut config = config(style, Interest::Adaptive);
     (config.gossip.flush, config.gossip.interval, config.anti_entropy.settle_secs) = (false, interval, 60);
     config
 }
 
 #[test]
-fn each_mode_converges_in_pure_rounds() {
-    for mode in MODES {
+fn each_style_converges_in_pure_rounds() {
+    for style in RANDOM_STYLES {
         for loss in [0.0, 0.2] {
-            let mut config = config(mode, Interest::Adaptive);
+            let mut config = config(style, Interest::Adaptive);
             config.gossip.flush = false;
-            let sent = converges(&format!("{mode:?}"), &mut World::new(3, 20, config), loss);
-            assert_eq!(sent.hot, 0, "{mode:?}: rumors grow cold");
+            let sent = converges(&format!("{style:?}"), &mut World::new(3, 20, config), loss);
+            assert_eq!(sent.hot, 0, "{style:?}: rumors grow cold");
         }
     }
 }
@@ -243,7 +248,7 @@ fn one_exchange_moves_entries_in_both_directions() {
     let mut world = World::new(9, 2, Config::lan());
     // Only the first member starts a round in time.
     for (host, interval) in [200, 60_000].into_iter().enumerate() {
-        world.configure(host, pure_rounds(Mode::PushPull, Duration::from_millis(interval)));
+        world.configure(host, pure_rounds(Style::PushPull, Duration::from_millis(interval)));
     }
     world.start_whole(2);
     world.write(0, "a", vec![1]);
@@ -254,36 +259,36 @@ fn one_exchange_moves_entries_in_both_directions() {
 
 #[test]
 fn in_pure_rounds_only_an_awaited_write_travels_before_its_round() {
-    for mode in MODES {
-        let mut world = World::new(6, 5, pure_rounds(mode, Duration::from_secs(60)));
+    for style in RANDOM_STYLES {
+        let mut world = World::new(6, 5, pure_rounds(style, Duration::from_secs(60)));
         world.start_whole(5);
         world.write(0, "k", vec![1]);
         // The claims about this member must not carry the entry along.
         world.leave(4, Duration::from_secs(1));
         world.run(Duration::from_millis(500));
-        assert!((1..4).all(|host| world.get(host, "k").is_none()), "{mode:?}");
+        assert!((1..4).all(|host| world.get(host, "k").is_none()), "{style:?}");
         world.command(0, |g, now| g.spread(now, b"k", None, 3, Duration::from_secs(1)));
         world.run(Duration::from_millis(50));
-        assert!((1..4).all(|host| world.get(host, "k").is_some()), "{mode:?}");
+        assert!((1..4).all(|host| world.get(host, "k").is_some()), "{style:?}");
     }
 }
 
 #[test]
 fn in_pure_rounds_the_last_write_of_a_member_spreads_when_it_leaves() {
-    for mode in MODES {
-        let mut world = World::new(6, 12, pure_rounds(mode, Duration::from_millis(200)));
+    for style in RANDOM_STYLES {
+        let mut world = World::new(6, 12, pure_rounds(style, Duration::from_millis(200)));
         world.start_whole(12);
         world.write(0, "k", vec![1]);
         world.leave(0, Duration::from_secs(5));
         world.run(Duration::from_secs(3));
-        assert_eq!(world.lacking("k"), 0, "{mode:?}");
+        assert_eq!(world.lacking("k"), 0, "{style:?}");
     }
 }
 
 /// The mean time until all members have a write that is flushed, on a network with a delay of 100 ms.
-fn flushed_spread_time(mode: Mode, members: usize, loss: f64) -> Duration {
+fn flushed_spread_time(style: Style, members: usize, loss: f64) -> Duration {
     const WRITES: u32 = 20;
-    let mut config = config(mode, Interest::Demers { feedback: true, loss: Loss::Counter, k: 2 });
+    let mut config = config(style, Interest::Demers { feedback: true, loss: Loss::Counter, k: 2 });
     config.anti_entropy.settle_secs = 60;
     let mut world = World::new(8, members, config);
     world.checker.audit_every_steps(100_000);
@@ -304,8 +309,8 @@ fn flushed_spread_time(mode: Mode, members: usize, loss: f64) -> Duration {
 #[test]
 fn with_the_flush_push_pull_over_random_peers_is_the_fastest_style() {
     for (members, loss) in [(16, 0.0), (16, 0.1), (256, 0.0), (256, 0.1)] {
-        let times =
-            [Mode::PushPull, Mode::Push, Mode::PullOnly].map(|mode| flushed_spread_time(mode, members, loss));
+        let times = [Style::PushPull, Style::Push, Style::Pull]
+            .map(|style| flushed_spread_time(style, members, loss));
         println!("{members} members, loss {loss}: {times:?}");
         assert!(times.is_sorted(), "{members} members, loss {loss}: {times:?}");
     }
