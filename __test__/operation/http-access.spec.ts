@@ -10,7 +10,6 @@ import { keyId } from '../../ts/operation/operator/key-id.js'
 import { child } from '../support/child.js'
 import { ask, collect, type Line } from '../support/http.js'
 import { staggerTests } from '../support/stagger.js'
-import { extendLeases } from '../support/steady.js'
 
 const [token, readToken] = ['token-that-may-change', 'token-that-may-only-read']
 const bearer = (secret: string) => ({ authorization: `Bearer ${secret}` })
@@ -20,7 +19,6 @@ const changes = routes
   .map(({ method, at }) => ({ method, at, path: at.endsWith('/') ? `${at}x` : at }))
 const codes = (cluster: Cluster) => cluster.health().problems.map(({ code }) => code)
 
-extendLeases()
 staggerTests()
 
 test('a cross-origin request cannot make changes, however it is authorized', async (t) => {

@@ -1,7 +1,9 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
+import { objectionTo } from './tuning.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const { contents, PAGES, placeOf, REPOSITORY, SITE } = await import(
@@ -191,15 +193,18 @@ test('one page lists the environment variables that the package reads, and no ot
   t.deepEqual([...listed].sort(), [...used].sort())
 })
 
+/** The entries of GUARANTEES.md. `place` is the page of a guarantee that the guarantees page does not state. */
+const entries = read('__test__/GUARANTEES.md')
+  .split(/^### /m)
+  .slice(1)
+  .map((text) => {
+    const [heading = ''] = text.split('\n')
+    const [, title = heading, place] = /^\[(.+)\]\(\.\.\/(.+)\)$/.exec(heading) ?? []
+    const links = [...text.matchAll(/^- \[(.+?)\]\(([^)]+)\)$/gm)]
+    return { title, place, tests: links.map(([, title = '', file = '']) => ({ title, file })) }
+  })
+
 test('every guarantee is stated once, and names tests that exist', (t) => {
-  const entries = read('__test__/GUARANTEES.md')
-    .split(/^### /m)
-    .slice(1)
-    .map((text) => {
-      const [heading = ''] = text.split('\n')
-      const [, title = heading, place] = /^\[(.+)\]\(\.\.\/(.+)\)$/.exec(heading) ?? []
-      return { title, place, text }
-    })
   t.not(entries.length, 0)
   t.is(new Set(entries.map(({ title }) => title)).size, entries.length)
   t.deepEqual(
@@ -223,11 +228,53 @@ test('every guarantee is stated once, and names tests that exist', (t) => {
   const has = (file: string, title: string) =>
     read(join('__test__', file)).replaceAll('\\', '').includes(title)
   const faults = entries.flatMap((entry) => {
-    const tests = [...entry.text.matchAll(/^- \[(.+?)\]\(([^)]+)\)$/gm)]
-    if (tests.length === 0) return [`${entry.title}: no test`]
-    return tests
-      .filter(([, title = '', file = '']) => !has(file, title))
-      .map(([, title]) => `${entry.title}: ${title}`)
+    if (entry.tests.length === 0) return [`${entry.title}: no test`]
+    return entry.tests
+      .filter(({ title, file }) => !has(file, title))
+      .map(({ title }) => `${entry.title}: ${title}`)
   })
   t.deepEqual(faults, [])
+})
+
+const objection = ({ file, title }: { file: string; title: string }) =>
+  objectionTo(join(root, '__test__', file), title)
+
+test('every guarantee has a test with default options', (t) => {
+  const faults = entries
+    .filter(({ tests }) => tests.every(objection))
+    .flatMap(({ title, tests }) => tests.map((one) => `${title}: '${one.title}' ${objection(one)}`))
+  t.deepEqual(faults, [])
+})
+
+test('tuned options are found in a test, its helpers, its setup and its child processes', (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-tuning-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  mkdirSync(join(directory, '__test__'))
+  const write = (name: string, code: string): string => {
+    writeFileSync(join(directory, '__test__', name), code)
+    return join(directory, '__test__', name)
+  }
+  write(
+    'helper.ts',
+    'export const plain = () => Cluster.start()\nexport const tuned = () => makeSteady(plain())',
+  )
+  write('child.ts', 'await Cluster.start({ failureDetector })')
+  const imports = "import { plain, tuned } from './helper.js'\n"
+  const cases = [
+    ["test('other', () => tuned())\ntest('mine', () => plain())", undefined],
+    ["test('mine', () => tuned())", 'uses makeSteady'],
+    ["function start() {\n  return tuned()\n}\ntest('mine', start)", 'uses makeSteady'],
+    ["tuned()\ntest('mine', () => plain())", 'uses makeSteady'],
+    ["test.before(() => tuned())\ntest('mine', () => plain())", 'uses makeSteady'],
+    ["test('mine', () => fork(new URL('./child.ts', import.meta.url)))", 'uses failureDetector'],
+    ["test('mine', () => mock())", 'starts no member'],
+    ["test('other', () => plain())", 'was not found'],
+  ]
+  for (const [index, [code, expected]] of cases.entries())
+    t.is(objectionTo(write(`${index}.spec.ts`, imports + code), 'mine'), expected, code)
+  const rust = write(
+    'tests.rs',
+    'fn tuned() {\n    config.locks.lease *= 2;\n}\nfn first() { tuned() }\nfn second() {}',
+  )
+  t.deepEqual([objectionTo(rust, 'first'), objectionTo(rust, 'second')], ['uses .locks.lease *=', undefined])
 })

@@ -8,7 +8,7 @@ import test from 'ava'
 import { Cluster, type StateChange } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
-import { extendLeases } from '../support/steady.js'
+import { LONG_LEASES } from '../support/steady.js'
 import { until } from '../support/until.mjs'
 
 /** Test clusters default to the `local` profile, so select the production default. */
@@ -29,7 +29,6 @@ function tick(): void {
   while (Date.now() <= now + 1);
 }
 
-extendLeases()
 staggerTests()
 
 test('both sides of a partition accept writes, and the last write, delete or expiry wins', async (t) => {
@@ -163,7 +162,7 @@ test('every member reads the result of setAndSpread and deleteAndSpread, also if
 })
 
 test('an error of setAndSpread or deleteAndSpread tells whether the write was applied', async (t) => {
-  await using tc = await createTestCluster(2, { failureDetector: { patienceMs: 60_000 } })
+  await using tc = await createTestCluster(2, { ...LONG_LEASES, failureDetector: { patienceMs: 60_000 } })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const { state } = a
   const lock = await a.lock('l', PATIENT)

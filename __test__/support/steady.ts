@@ -17,7 +17,7 @@ export const PATIENT = { timeoutMs: 60_000 } as const
 export const OUTLASTS_STALL_MS = 6_000
 
 /** Locks and atomic updates outlast a stall of about 10 s, and a failover can take 47 s. All voters need it. */
-const LONG_LEASES: ClusterOptions = { [EXTENDS_LEASES]: true } as object
+export const LONG_LEASES: ClusterOptions = { [EXTENDS_LEASES]: true } as object
 
 /** Gives {@link LONG_LEASES} to every member of this test file, including those of its child processes. */
 export function extendLeases(): void {
