@@ -1,11 +1,11 @@
 import { getEventListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { nativeOf } from '../../ts/addon/natives.js'
 import { type LeadHost, type Leading, lead } from '../../ts/coordination/lead.js'
 import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Cluster } from '../../ts/index.js'
 import { child } from '../support/child.js'
+import { playRounds } from '../support/defaults.js'
 import { staggerTests } from '../support/stagger.js'
 import { extendLeases, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
@@ -212,9 +212,25 @@ test('a lock is kept for longer than blockedMaxMs while the event loop runs', as
   t.true(held.valid)
 })
 
-test('the event loop reports eight times within the smallest blockedMaxMs', async (t) => {
+test('a lock is kept with the smallest blockedMaxMs while the event loop runs', async (t) => {
   await using cluster = await Cluster.start({ locks: { blockedMaxMs: 1_000 } })
-  t.is(nativeOf(cluster).attendLocks(), 125)
+  await playRounds(1, async () => {
+    let [tickedAt, blockedMs] = [performance.now(), 0]
+    const tick = (): void => {
+      blockedMs = Math.max(blockedMs, performance.now() - tickedAt)
+      tickedAt = performance.now()
+    }
+    const ticker = setInterval(tick, 20)
+    using _ = { [Symbol.dispose]: () => clearInterval(ticker) }
+    await using held = await cluster.lock('key', PATIENT)
+    await sleep(1_500)
+    const isKept = held.valid
+    tick()
+    // A busy machine can really block the loop for about blockedMaxMs, and the lock may then be lost.
+    if (!isKept && blockedMs > 900) return false
+    t.true(isKept, `the loop was blocked for at most ${blockedMs} ms`)
+    return true
+  })
 })
 
 test('a pending lock() or claim() keeps the process alive after unref()', async (t) => {

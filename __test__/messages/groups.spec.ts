@@ -1,6 +1,8 @@
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import type { TestCluster } from '../../ts/testing.js'
+import { gate } from '../support/gate.js'
+import { slowClock } from '../support/slow-clock.js'
 import { createSteadyCluster, DEFAULT_DETECTION, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
@@ -75,6 +77,37 @@ test('a request by tags goes to a matching member, waits while all are busy, and
   await a.stop()
   t.like(await waits, { code: 'ERR_HEARSAY_STOPPED', mayHaveRun: false })
 })
+
+test.serial(
+  'a request that busy members reject until its timeout fails as busy, and has not run',
+  async (t) => {
+    await using tc = await createSteadyCluster(2)
+    const [a, b] = tc.clusters as [Cluster, Cluster]
+    await b.updateTags({ role: 'pdf' })
+    await tc.converged()
+    const runs: unknown[] = []
+    const finish = gate()
+    const render = (n: unknown): Promise<void> => {
+      runs.push(n)
+      return finish.opened
+    }
+    b.respond('render', render, { concurrency: 1, queueMax: 0 })
+    const pdf = { tags: { role: 'pdf' } }
+    const first = a.request(pdf, 'render', 1, PATIENT)
+    await until(() => runs.length >= 1)
+    const skipMinute = slowClock(t)
+    const received = (): number => b.metrics().talk.requestsReceived
+    const before = received()
+    const second = t.throwsAsync(a.request(pdf, 'render', 2, PATIENT))
+    await until(() => received() >= before + 2)
+    skipMinute()
+    const busy = { code: 'ERR_HEARSAY_BUSY', mayHaveRun: false }
+    t.like(await second, { ...busy, cause: busy })
+    finish.open()
+    await first
+    t.deepEqual(runs, [1])
+  },
+)
 
 /**
  * Sets up a caller and two members tagged `role=worker`. The first worker blocks `long` requests until
