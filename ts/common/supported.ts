@@ -50,7 +50,7 @@ const UNCHECKED = {
   nitropack: { entry: 'unstorage', versions: ['2.14.0', '3.0.0'] },
   aedes: { entry: 'mqemitter', versions: ['1.2.0', '2.0.0'] },
   mercurius: { entry: 'mqemitter', versions: ['16.14.2', '17.0.0'] },
-  'graphql-yoga': { entry: 'pubsub', versions: ['5.24.6', '6.0.0'] },
+  'graphql-yoga': { entry: 'pubsub', versions: ['5.24.6', '7.0.0'] },
   '@trpc/server': { entry: 'pubsub', versions: ['11.25.2', '12.0.0'] },
   express: { entry: '', versions: ['5.3.0', '6.0.0'] },
   fastify: { entry: '', versions: ['5.12.10', '6.0.0'] },
