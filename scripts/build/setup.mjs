@@ -82,7 +82,7 @@ export function install() {
 }
 
 /**
- * Prepares the library as it is shipped, with the optimised addon in `native/`.
+ * Prepares the library for packing, with the optimised addon in `native/`.
  *
  * @param {{ installs?: boolean }} [options] `installs`: whether to install the npm packages
  */
@@ -102,7 +102,7 @@ export async function setup({ installs = true } = {}) {
  */
 export async function setupDev(buildJavaScript = () => install().then(compile)) {
   await checkCompilers()
-  const text = 'building the unoptimised addon (about 4 CPU minutes at 2 GHz the first time)'
+  const text = 'building the unoptimised addon (the first time, about a minute on two cores)'
   say(text)
   const began = performance.now()
   const addon = withHeartbeat(text, buildDevAddon()).then((env) => {
@@ -156,10 +156,10 @@ async function buildAddon() {
   }
   await step(
     'addon',
-    'building the optimised addon (10 to 13 CPU minutes at 2 GHz the first time)',
+    'building the optimised addon (the first time, about 3 minutes on two cores)',
     print,
     binaries(ROOT).length > 0 && generated.every((file) => existsSync(join(ROOT, file))),
-    [napiBuild('native', '--profile', 'addon')],
+    [napiBuild('native', '--profile', 'local')],
     checkCompilers,
   )
 }

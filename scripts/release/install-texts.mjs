@@ -25,7 +25,7 @@ const RELEASES = {
 /** For each file the texts for the time before and after the first release. */
 const TEXTS = {
   'README.md': {
-    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes [10 to 13 CPU minutes](docs/production/toolchains.md#build-times). Run these commands in a clone of this repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
+    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes [about 3 minutes on two cores](docs/production/toolchains.md#build-times). Run these commands in a clone of this repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
 
 ${BUILD}
 
@@ -35,7 +35,7 @@ ${BUILD}
 You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,
   },
   'docs/start/getting-started.md': {
-    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes [10 to 13 CPU minutes](../production/toolchains.md#build-times). Run these commands in a clone of its repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
+    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes [about 3 minutes on two cores](../production/toolchains.md#build-times). Run these commands in a clone of its repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
 
 ${BUILD}`,
     after: shellBlock(`npm install ${SPECIFIER}`),

@@ -79,11 +79,7 @@ export async function rehearseRelease(folder, say) {
     for (const name of readdirSync(join(clone, 'native')).filter((file) => file.endsWith('.node')))
       rmSync(join(clone, 'native', name))
     // Only its version matters here, so the build skips most optimisation.
-    const quickly = {
-      CARGO_PROFILE_ADDON_OPT_LEVEL: '0',
-      CARGO_PROFILE_ADDON_LTO: 'off',
-      CARGO_PROFILE_ADDON_CODEGEN_UNITS: '16',
-    }
+    const quickly = { CARGO_PROFILE_LOCAL_OPT_LEVEL: '0', CARGO_PROFILE_LOCAL_LTO: 'off' }
     await must(build, { cwd: clone, env: { ...quickly, CARGO_TARGET_DIR: join(folder, 'target') } })
     rmSync(tarballs, { recursive: true })
     await packIn(clone, tarballs, release, say)
