@@ -3,13 +3,12 @@ import { once } from 'node:events'
 import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
 import { build } from 'esbuild'
 import { publint } from 'publint'
-import { livePage } from '../../scripts/build/pages.mjs'
 import { must, tools } from '../../scripts/build/tools.mjs'
 import { checkLinks } from './installed-links.js'
 import { typeErrors } from './type-errors.js'
@@ -96,16 +95,16 @@ test('what is packed is small and has no sources, tests or stray binaries', (t) 
   t.true((library?.unpackedSize ?? 0) - manualBytes < 2_550_000, `${library?.unpackedSize} bytes of library`)
 })
 
-test('every link of the installed manual has a target', (t) => checkLinks(t, packed.app))
+test('the installed manual links by URL only to files that the package lacks', (t) =>
+  checkLinks(t, packed.app))
 
-test('every page that the installed types and messages name is installed too', (t) => {
+test('every page that the installed types, messages and pages name is installed too', (t) => {
   const installed = join(packed.app, 'node_modules/hearsay')
-  const targets = (packed.tarballs[0]?.files ?? [])
-    .filter((file) => !file.endsWith('.md'))
-    .flatMap(
-      (file) =>
-        readFileSync(join(installed, file), 'utf8').match(/(?<![\w/])(docs\/[\w./-]+|[A-Z]+)\.md\b/g) ?? [],
-    )
+  const targets = (packed.tarballs[0]?.files ?? []).flatMap((file) => {
+    const text = readFileSync(join(installed, file), 'utf8')
+    if (!file.endsWith('.md')) return text.match(/(?<![\w/])(docs\/[\w./-]+|[A-Z]+)\.md\b/g) ?? []
+    return (text.match(/(?<=\]\()(?!\w+:)[^)#\s]+/g) ?? []).map((link) => join(dirname(file), link))
+  })
   t.true(targets.includes('SECURITY.md') && targets.length > 50)
   t.deepEqual(
     targets.filter((target) => !existsSync(join(installed, target))),
@@ -181,6 +180,7 @@ test('a bundle serves the live page without a file beside it', async (t) => {
   const stdin = { contents, resolveDir: packed.app }
   await build({ stdin, outfile, format: 'esm', bundle: true, platform: 'node' })
   const { stdout } = await exec(process.execPath, [outfile])
+  const { livePage } = await import(new URL('../../scripts/build/pages.mjs', import.meta.url).href)
   t.is(stdout, `${livePage()}\n`)
 })
 
