@@ -2,6 +2,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import type { Cluster } from '../../ts/index.js'
+import { checkAction } from '../../ts/playground/actions.js'
 import { Experiment } from '../../ts/playground/experiment.js'
 import { type Action, KEYS_MAX, MEMBERS_MAX, type Settings } from '../../ts/playground/model.js'
 import { servePlayground } from '../../ts/playground/server.js'
@@ -80,6 +81,10 @@ test.serial('bad and excessive input gets a message that names the cause', async
     [{ type: 'delete', member: 'm1', key: 'a' }, /^400 m1 has no value for this key/],
     [{ type: 'configure', settings: { fanout: 17 } }, /^400 settings.fanout must be an integer in 1\.\.16/],
     [{ type: 'configure', settings: { bind: '0.0.0.0:0' } }, /^400 unknown option settings.bind/],
+    [
+      { type: 'configure', settings: { style: 'push', mode: 'push' } },
+      /^400 settings.mode must be omitted if /,
+    ],
     [{ type: 'story', id: 'none' }, /^400 there is no story 'none'/],
     [{ type: 'split' }, /^400 a split needs two members/],
     [{ type: 'heal' }, /^400 the cluster is not split/],
@@ -97,6 +102,17 @@ test.serial('bad and excessive input gets a message that names the cause', async
     [503],
   )
   for (const page of pages) await page.body?.cancel()
+})
+
+test('an action can still select a style by the setting mode', (t) => {
+  const settingsOf = (mode: string) => checkAction({ type: 'configure', settings: { mode, fanout: 1 } })
+  t.deepEqual(
+    ['tree', 'push-pull', 'push', 'pull', 'pull-only'].map(settingsOf),
+    ['tree', 'push-pull', 'push', 'lazy-push', 'pull'].map((style) => ({
+      type: 'configure',
+      settings: { style, fanout: 1 },
+    })),
+  )
 })
 
 test.serial('the playground has at most 32 members, and restarts do not count', async (t) => {
@@ -135,48 +151,50 @@ test.serial('hours of samples and actions do not make the view grow', async (t) 
   t.deepEqual(await lengthsAfter(100), [120, 60, 16, 1_200])
 })
 
-test.serial('undisturbed writes are kept for each mode', async (t) => {
+test.serial('undisturbed writes are kept for each style', async (t) => {
   const { playground } = await serve(t, 3)
   const write = async (value: string): Promise<void> => {
-    await playground.act({ type: 'write', member: 'm2', key: 'mode', value })
+    await playground.act({ type: 'write', member: 'm2', key: 'style', value })
     await until(() => playground.view.gossip.latest?.isFinished, { everyMs: 100 })
   }
   const kept = (): string[] =>
-    playground.view.gossip.byMode.map(({ settings, durationsMs }) => `${settings.mode} ${durationsMs.length}`)
-  for (const mode of ['push', 'pull'] as const) {
+    playground.view.gossip.byStyle.map(
+      ({ settings, durationsMs }) => `${settings.style} ${durationsMs.length}`,
+    )
+  for (const style of ['push', 'lazy-push'] as const) {
     await playground.act({
       type: 'configure',
-      settings: { mode, intervalMs: 50, delayMs: 0, settleMs: 60_000 },
+      settings: { style, intervalMs: 50, delayMs: 0, settleMs: 60_000 },
     })
-    await write(mode)
+    await write(style)
   }
   await write('again')
-  t.deepEqual(kept(), ['push 1', 'pull 2'])
+  t.deepEqual(kept(), ['push 1', 'lazy-push 2'])
 
   // Another network starts a new series.
   await playground.act({ type: 'configure', settings: { delayMs: 1 } })
   await write('later')
-  t.deepEqual(kept(), ['push 1', 'pull 1'])
+  t.deepEqual(kept(), ['push 1', 'lazy-push 1'])
 
-  // A write that a fault may have held back does not stand for its mode.
-  await playground.act({ type: 'configure', settings: { mode: 'tree', settleMs: 1_000 } })
+  // A write that a fault may have held back does not stand for its style.
+  await playground.act({ type: 'configure', settings: { style: 'tree', settleMs: 1_000 } })
   await playground.act({ type: 'silence', member: 'm3' })
-  await playground.act({ type: 'write', member: 'm2', key: 'mode', value: 'held back' })
+  await playground.act({ type: 'write', member: 'm2', key: 'style', value: 'held back' })
   await playground.act({ type: 'resume', member: 'm3' })
   await until(() => playground.view.gossip.latest?.isFinished, { everyMs: 100 })
-  t.deepEqual(kept(), ['push 1', 'pull 1'])
+  t.deepEqual(kept(), ['push 1', 'lazy-push 1'])
 
   // A restarted member has the write once its replica has.
   await playground.act({ type: 'kill', member: 'm1' })
   t.like(playground.view.cluster.members[0], { condition: 'killed', hasWrite: false })
   await playground.act({ type: 'restart', member: 'm1' })
-  await until(() => playground.experiment.fleet.node('m1').cluster.state.has('mode'))
+  await until(() => playground.experiment.fleet.node('m1').cluster.state.has('style'))
   t.like(playground.view.cluster.members[0], { condition: 'running', hasWrite: true })
 })
 
 test.serial('a delete is recorded, and copies for a silenced member are lost', async (t) => {
   const { playground } = await serve(t, 2)
-  const settings = { mode: 'push', flush: true, intervalMs: 50, delayMs: 0, settleMs: 1_000 } as const
+  const settings = { style: 'push', flush: true, intervalMs: 50, delayMs: 0, settleMs: 1_000 } as const
   await playground.act({ type: 'configure', settings })
   await playground.act({ type: 'write', member: 'm1', key: 'a', value: 'b' })
   await until(() => playground.view.gossip.latest?.isFinished, { everyMs: 100 })
@@ -245,7 +263,7 @@ test.serial('the opening story plays only in an untouched playground, until any 
   const { playground, post } = await serve(t, 1, 3)
   t.is(await post({ type: 'open' }), 'ok')
   await until(() => playground.view.gossip.latest)
-  t.like(playground.view.gossip.latest, { members: 3, settings: { mode: 'push-pull' } })
+  t.like(playground.view.gossip.latest, { members: 3, settings: { style: 'push-pull' } })
   // A second page neither restarts nor stops it.
   const story = playground.view.stories.current
   await playground.act({ type: 'open' })
@@ -256,7 +274,7 @@ test.serial('the opening story plays only in an untouched playground, until any 
   t.is(playground.view.stories.current, null)
   // Its first write has not waited for the gossip about the joins.
   await until(() => playground.view.gossip.latest?.isFinished, { everyMs: 100 })
-  t.deepEqual(playground.view.gossip.byMode, [])
+  t.deepEqual(playground.view.gossip.byStyle, [])
 
   // The click that starts another story takes over too, and its two requests can overtake each other.
   await playground.act({ type: 'story', id: 'failure' })
@@ -266,16 +284,16 @@ test.serial('the opening story plays only in an untouched playground, until any 
 
 test.serial('the bytes of a write are divided at its last arrival', async (t) => {
   const { playground } = await serve(t, 3)
-  await playground.act({ type: 'configure', settings: { ...FAST, mode: 'push', fanout: 2, hotRounds: 10 } })
+  await playground.act({ type: 'configure', settings: { ...FAST, style: 'push', fanout: 2, hotRounds: 10 } })
   await playground.act({ ...WRITE, value: 'é'.repeat(100) })
-  await until(() => playground.view.gossip.byMode.length > 0)
-  const { latest, byMode } = playground.view.gossip
+  await until(() => playground.view.gossip.byStyle.length > 0)
+  const { latest, byStyle } = playground.view.gossip
   const { flights = [], receipts = [], bytes = 0 } = latest ?? {}
   const late = flights.filter(({ sentMs }) => receipts.every(({ atMs }) => atMs < sentMs))
   const lateBytes = late.reduce((sum, flight) => sum + flight.bytes, 0)
   t.true(lateBytes > 0 && lateBytes < bytes)
-  t.like(byMode, [{ valueBytes: 200, bytes, bytesUntilAll: bytes - lateBytes }])
-  t.true(playground.view.log.some(({ text }) => text === `m1 wrote a = ${'é'.repeat(10)}… (200 B)`))
+  t.like(byStyle, [{ valueBytes: 200, bytes, bytesUntilAll: bytes - lateBytes }])
+  t.true(playground.view.log.some(({ text }) => text === `m1 wrote a = ${'é'.repeat(12)}… (200 B)`))
 })
 
 test.serial('a restart skips the waiting actions whose effect it would erase', async (t) => {
@@ -328,12 +346,12 @@ test.serial('a reset and a story start with an empty comparison', async (t) => {
   // The old cluster is still polled while the new one starts.
   onRestart(t, () => playground.experiment.poll())
   for (const action of [{ type: 'reset' }, { type: 'story', id: 'failure' }] as const) {
-    await playground.act({ type: 'configure', settings: { ...FAST, mode: 'push' } })
+    await playground.act({ type: 'configure', settings: { ...FAST, style: 'push' } })
     await playground.act(WRITE)
-    await until(() => playground.view.gossip.byMode.length === 1)
+    await until(() => playground.view.gossip.byStyle.length === 1)
     const old = playground.experiment
     await playground.act(action)
     await until(() => playground.experiment !== old)
-    t.deepEqual(playground.view.gossip.byMode, [], action.type)
+    t.deepEqual(playground.view.gossip.byStyle, [], action.type)
   }
 })

@@ -26,7 +26,7 @@ function packet(route: string, messages: TapMessage[], isRepair = false): Packet
 }
 
 /** Classifies packets such as `ab ihave rumor_poll`. Only the member `a` has the write. */
-function rolesWith(settings: Pick<Settings, 'mode' | 'flush'>, ...lines: string[]): string {
+function rolesWith(settings: Pick<Settings, 'style' | 'flush'>, ...lines: string[]): string {
   const classifier = new RoleClassifier(ID, settings)
   return lines
     .map((line) => {
@@ -43,7 +43,7 @@ function rolesWith(settings: Pick<Settings, 'mode' | 'flush'>, ...lines: string[
 }
 
 test('a copy is pushed or pulled, depending on which member started the exchange', (t) => {
-  const roles = (...lines: string[]) => rolesWith({ mode: 'push-pull', flush: true }, ...lines)
+  const roles = (...lines: string[]) => rolesWith({ style: 'push-pull', flush: true }, ...lines)
   t.is(roles('ab record'), 'pushed')
   t.is(roles('ab ihave', 'ba want', 'ab record'), 'summary request pushed')
   t.is(roles('ab ihave rumor_poll', 'ba want', 'ab record'), 'summary request pushed')
@@ -56,19 +56,19 @@ test('a copy is pushed or pulled, depending on which member started the exchange
 })
 
 test('a copy is pulled even if its sender was too busy to answer each poll or request in turn', (t) => {
-  const pull = (...lines: string[]) => rolesWith({ mode: 'pull-only', flush: false }, ...lines)
+  const pull = (...lines: string[]) => rolesWith({ style: 'pull', flush: false }, ...lines)
   const twoPolls = ['ba rumor_poll', 'ba rumor_poll']
   t.is(
     pull(...twoPolls, 'ab ihave', 'ab ihave', 'ba want', 'ba want', 'ab record', 'ab record'),
     'poll poll summary summary request request pulled pulled',
   )
-  const pushPull = (...lines: string[]) => rolesWith({ mode: 'push-pull', flush: false }, ...lines)
+  const pushPull = (...lines: string[]) => rolesWith({ style: 'push-pull', flush: false }, ...lines)
   t.is(pushPull('ba rumor_poll', 'ab ihave rumor_poll', 'ab record'), 'poll summary pulled')
   t.is(pushPull('ab ihave rumor_poll', 'ba want', 'ab record'), 'summary request pushed')
 })
 
 test('only the acknowledgement of a datagram that carried the write belongs to it', (t) => {
-  const classifier = new RoleClassifier(ID, { mode: 'tree', flush: true })
+  const classifier = new RoleClassifier(ID, { style: 'tree', flush: true })
   classifier.classify(
     packet('ab', [
       { kind: 'relay', relayNumbers: [5] },

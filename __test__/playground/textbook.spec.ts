@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { runInThisContext } from 'node:vm'
 import test from 'ava'
 import type { Cluster, ClusterOptions } from '../../ts/index.js'
-import { PRESETS } from '../../ts/playground/model.js'
+import { PRESETS, STYLES } from '../../ts/playground/model.js'
 import { INITIAL_SETTINGS, optionsOf } from '../../ts/playground/settings.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { collect, type Line } from '../support/http.js'
@@ -18,8 +18,23 @@ test("the manual's textbook options are the playground's preset", (t) => {
 
 test('the preset has pure rounds, which are long enough for the three messages of an exchange', (t) => {
   const settings = { ...INITIAL_SETTINGS, ...PRESETS.textbook }
-  t.is(optionsOf(settings).gossip?.flush, false)
+  t.like(optionsOf(settings).gossip, { style: 'push-pull', flush: undefined })
   t.true(3 * settings.delayMs < settings.intervalMs / 2)
+})
+
+test('the options name the style, and the flush only where it departs from the default', (t) => {
+  const flushes = STYLES.map((style) => {
+    const options = [false, true].map((flush) => optionsOf({ ...INITIAL_SETTINGS, style, flush }).gossip)
+    for (const gossip of options) t.like(gossip, { style, mode: undefined })
+    return [style, options.flatMap((gossip) => gossip?.flush ?? [])]
+  })
+  t.deepEqual(Object.fromEntries(flushes), {
+    tree: [],
+    'push-pull': [true],
+    push: [true],
+    pull: [],
+    'lazy-push': [false],
+  })
 })
 
 test('the textbook options gossip to random peers, and the defaults use the relay tree', async (t) => {

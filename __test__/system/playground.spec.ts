@@ -7,7 +7,7 @@ import { fileURLToPath } from 'node:url'
 import ava, { type ExecutionContext } from 'ava'
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
 import { nativeOf } from '../../ts/addon/natives.js'
-import { STYLES, type View } from '../../ts/playground/model.js'
+import { COMPARED_STYLES, type View } from '../../ts/playground/model.js'
 import { servePlayground } from '../../ts/playground/server.js'
 import { STORIES } from '../../ts/playground/stories.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
@@ -89,7 +89,14 @@ serial('the drawn messages of each gossip style are those that the members count
     ['pull', ['pulled', 'redundant', 'poll', 'summary', 'request']],
     ['push-pull', ['pushed', 'pulled', 'redundant', 'poll', 'summary', 'request']],
   ] as const) {
-    const settings = { ...STYLES[style], ...PATIENT, fanout: 2, intervalMs: 200, delayMs: 10, lossPercent: 0 }
+    const settings = {
+      ...COMPARED_STYLES[style],
+      ...PATIENT,
+      fanout: 2,
+      intervalMs: 200,
+      delayMs: 10,
+      lossPercent: 0,
+    }
     await playground.act({ type: 'configure', settings })
     const { fleet, meter } = playground.experiment
     const counters = () => fleet.nodes.map(({ cluster }) => cluster.metrics())
@@ -171,7 +178,7 @@ serial('the page opens on gossip in motion, until any click or key', async (t) =
   ]) {
     const { page, playground, errors } = await open(t, 1, {}, 6)
     await page.locator('.flight').first().waitFor({ state: 'attached' })
-    t.like(playground.view.gossip.latest, { members: 6, settings: { mode: 'push-pull' } })
+    t.like(playground.view.gossip.latest, { members: 6, settings: { style: 'push-pull' } })
     await takeOver(page)
     await until(() => playground.view.stories.current === null)
     t.deepEqual(errors, [])
@@ -204,7 +211,7 @@ serial('on a phone, Write is directly below the cluster, and brings it into view
 
 serial('after a short split, the tab Merkle says why it has no repair to show', async (t) => {
   const { page, playground } = await open(t, 2, PHONE)
-  const settings = { ...STYLES.push, ...PATIENT, hotRounds: 32, intervalMs: 100 }
+  const settings = { ...COMPARED_STYLES.push, ...PATIENT, hotRounds: 32, intervalMs: 100 }
   await playground.act({ type: 'configure', settings })
   await page.getByRole('tab', { name: 'Merkle' }).click()
   await playground.act({ type: 'split' })
@@ -343,6 +350,7 @@ test('the page writes a key, silences a member until it is dead, and splits and 
   await press('Textbook')
   await page.locator('#preset-textbook[aria-pressed=true]').waitFor()
   t.like(playground.experiment.settings, { model: 'exponential' })
+  t.regex((await textsOf(page, '#options')).join(), /^Cluster\.start\(\{ gossip: \{ style: 'push-pull', /)
   t.is(await page.getByLabel('Phi model').inputValue(), 'exponential')
 })
 
@@ -356,10 +364,10 @@ test('a story plays from one click', async (t) => {
 })
 
 /** The comparison must show what the stories say: push wastes bytes on redundant copies. */
-function checkCosts(t: ExecutionContext, { latest, byMode }: View['gossip']): void {
-  const bytesOf = (mode: string): number =>
-    byMode.find(({ settings }) => settings.mode === mode)?.bytes ?? Number.NaN
-  for (const other of ['tree', 'pull-only']) t.true(bytesOf('push') > bytesOf(other), other)
+function checkCosts(t: ExecutionContext, { latest, byStyle }: View['gossip']): void {
+  const bytesOf = (style: string): number =>
+    byStyle.find(({ settings }) => settings.style === style)?.bytes ?? Number.NaN
+  for (const other of ['tree', 'pull']) t.true(bytesOf('push') > bytesOf(other), other)
   const largest = Math.max(...(latest?.flights.map(({ bytes }) => bytes) ?? []))
   t.true(largest > 500 && largest <= 1_232, `${largest} bytes`)
 }

@@ -1,17 +1,17 @@
 import { isDeepStrictEqual } from 'node:util'
-import { bytesOf, MODES, type Mode, type ModeResult, type Spread } from './model.js'
+import { bytesOf, type Spread, STYLES, type Style, type StyleResult } from './model.js'
 
-/** The writes that are kept for each mode. */
+/** The writes that are kept for each style. */
 const WRITES_MAX = 5
 
-/** Keeps the latest undisturbed writes of each gossip mode. It outlives restarts, so that modes can be compared. */
-export class ModeComparison {
-  /** The writes of a mode have the same settings and cluster size. The latest is last. */
-  readonly #spreads = new Map<Mode, Spread[]>()
+/** Keeps the latest undisturbed writes of each gossip style. It outlives restarts, so that styles can be compared. */
+export class StyleComparison {
+  /** The writes of a style have the same settings and cluster size. The latest is last. */
+  readonly #spreads = new Map<Style, Spread[]>()
 
-  get view(): ModeResult[] {
-    return MODES.flatMap((mode) => {
-      const spreads = this.#spreads.get(mode) ?? []
+  get view(): StyleResult[] {
+    return STYLES.flatMap((style) => {
+      const spreads = this.#spreads.get(style) ?? []
       const latest = spreads.at(-1)
       if (latest === undefined) return []
       const { settings, members, value, bytes, bytesUntilAll, copies, receipts } = latest
@@ -24,11 +24,11 @@ export class ModeComparison {
   /** Keeps a finished write, unless anti-entropy had to deliver it. Adding it again has no effect. */
   add(spread: Spread): void {
     const { settings, members, receipts } = spread
-    const earlier = this.#spreads.get(settings.mode) ?? []
+    const earlier = this.#spreads.get(settings.style) ?? []
     if (earlier.includes(spread) || receipts.some(({ way }) => way === 'repaired')) return
     const alike = earlier.filter(
       (one) => one.members === members && isDeepStrictEqual(one.settings, settings),
     )
-    this.#spreads.set(settings.mode, [...alike, spread].slice(-WRITES_MAX))
+    this.#spreads.set(settings.style, [...alike, spread].slice(-WRITES_MAX))
   }
 }

@@ -2,7 +2,7 @@ import { BoundedMap } from '../common/bounded.js'
 import { attempt } from '../common/errors.js'
 import type { Member } from '../common/member.js'
 import { monotonicEpochMs } from '../common/timers.js'
-import type { ModeComparison } from './comparison.js'
+import type { StyleComparison } from './comparison.js'
 import { DetectionTracker } from './detection.js'
 import { Fleet, type Node, rejection } from './fleet.js'
 import { HeartbeatTracker } from './heartbeats.js'
@@ -39,7 +39,7 @@ const now = (): number => Math.round(monotonicEpochMs())
 
 /** One cluster with fixed options: what the user does to it, and what is measured. Calls must not overlap. */
 export class Experiment {
-  readonly comparison: ModeComparison
+  readonly comparison: StyleComparison
   readonly meter: Meter = new Meter()
   readonly detection: DetectionTracker
   readonly heartbeats: HeartbeatTracker
@@ -51,13 +51,13 @@ export class Experiment {
   #fleet!: Fleet
   #settings: Settings
   #spread: SpreadTracker | undefined
-  /** Whether no fault has affected the latest write, so that it can stand for its mode. */
+  /** Whether no fault has affected the latest write, so that it can stand for its style. */
   #isComparable = false
   #excludesNextWrite = false
   readonly #writes = new Map<string, { writer: string; value: string | null }>()
   readonly #reported = new BoundedMap<string, true>(REPORTED_MAX)
 
-  private constructor(settings: Settings, comparison: ModeComparison) {
+  private constructor(settings: Settings, comparison: StyleComparison) {
     this.#settings = settings
     this.comparison = comparison
     this.detection = new DetectionTracker(settings.threshold)
@@ -66,7 +66,7 @@ export class Experiment {
   }
 
   /** Starts `count` members. Each write that reaches all of them is added to `comparison`. */
-  static async start(count: number, settings: Settings, comparison: ModeComparison): Promise<Experiment> {
+  static async start(count: number, settings: Settings, comparison: StyleComparison): Promise<Experiment> {
     const experiment = new Experiment(settings, comparison)
     experiment.#fleet = await Fleet.start(count, optionsOf(settings), (node) => experiment.#follow(node))
     experiment.#applyNetwork()
@@ -225,7 +225,7 @@ export class Experiment {
 
   #applyNetwork(): void {
     this.fleet.setNetwork(this.#settings)
-    if (this.#settings.mode === 'tree') this.fleet.warmUpTree()
+    if (this.#settings.style === 'tree') this.fleet.warmUpTree()
   }
 
   /** Logs an action after which the running measurements no longer show an undisturbed cluster. */

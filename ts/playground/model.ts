@@ -10,7 +10,7 @@ export const VALUE_LENGTH_MAX = 256
 export const SAMPLE = { prefix: 'sample/', keys: 1_000 } as const
 
 /** A longer value is shown by its start and its size. */
-const VALUE_SHOWN_MAX = 40
+const VALUE_SHOWN_MAX = 48
 
 export const bytesOf = (value: string | null): number => new TextEncoder().encode(value ?? '').length
 
@@ -21,19 +21,19 @@ export function assignment(key: string, value: string): string {
   return `${key} = ${characters.slice(0, VALUE_SHOWN_MAX / 4).join('')}… (${bytesOf(value)} B)`
 }
 
-/** The gossip modes. `tree` is hearsay's default, and `push-pull` is the same mode with random peers. */
-export const MODES = ['tree', 'push-pull', 'push', 'pull', 'pull-only'] as const
-export type Mode = (typeof MODES)[number]
+/** The values of `gossip.style`. */
+export const STYLES = ['tree', 'push-pull', 'push', 'pull', 'lazy-push'] as const
+export type Style = (typeof STYLES)[number]
 
 export const PHI_MODELS = ['normal', 'exponential', 'pekko'] as const
 
 /** The settings that select the algorithms. */
 export interface Algorithms {
-  mode: Mode
+  style: Style
   fanout: number
-  /** Whether a member passes a write on immediately, instead of in its next round. The tree always does. */
+  /** Whether a member passes a write on immediately, instead of in its next round. */
   flush: boolean
-  /** The rounds in which a member gossips a write before it grows cold. 0 selects the mode's own rule. */
+  /** The rounds in which a member gossips a write before it grows cold. 0 selects the style's own rule. */
   hotRounds: number
   model: (typeof PHI_MODELS)[number]
   threshold: number
@@ -56,7 +56,10 @@ export interface Settings extends Algorithms, Network {
 }
 
 /** Whether writes travel in gossip rounds. */
-export const hasRounds = ({ mode }: Settings): boolean => mode !== 'tree'
+export const hasRounds = ({ style }: Settings): boolean => style !== 'tree'
+
+/** The tree always flushes, and pull always waits for a poll. */
+export const canChooseFlush = (style: Style): boolean => style !== 'tree' && style !== 'pull'
 
 export const RANGES = {
   fanout: [1, 16],
@@ -72,7 +75,7 @@ export const RANGES = {
 
 export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Partial<Settings>>> = {
   defaults: {
-    mode: 'tree',
+    style: 'tree',
     fanout: 3,
     flush: false,
     hotRounds: 0,
@@ -82,7 +85,7 @@ export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Part
     verdict: 'patient',
   },
   textbook: {
-    mode: 'push-pull',
+    style: 'push-pull',
     fanout: 3,
     flush: false,
     hotRounds: 0,
@@ -99,12 +102,14 @@ export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Part
 /** The model of the papers: one call in each round, and neither anti-entropy nor a cold rumor cuts it short. */
 const PURE_ROUNDS = { fanout: 1, flush: false, hotRounds: 7, intervalMs: 400, delayMs: 20, settleMs: 20_000 }
 
-/** The gossip styles that the page offers for comparison. */
-export const STYLES: Readonly<Record<'relay tree' | 'push' | 'pull' | 'push-pull', Partial<Settings>>> = {
-  'relay tree': { mode: 'tree', fanout: 3, hotRounds: 0, delayMs: 250, settleMs: 3_000 },
-  push: { ...PURE_ROUNDS, mode: 'push' },
-  pull: { ...PURE_ROUNDS, mode: 'pull-only' },
-  'push-pull': { ...PURE_ROUNDS, mode: 'push-pull' },
+/** The gossip styles that the page offers for comparison, with their settings. */
+export const COMPARED_STYLES: Readonly<
+  Record<'relay tree' | 'push' | 'pull' | 'push-pull', Partial<Settings>>
+> = {
+  'relay tree': { style: 'tree', fanout: 3, hotRounds: 0, delayMs: 250, settleMs: 3_000 },
+  push: { ...PURE_ROUNDS, style: 'push' },
+  pull: { ...PURE_ROUNDS, style: 'pull' },
+  'push-pull': { ...PURE_ROUNDS, style: 'push-pull' },
 }
 
 export type Panel = 'gossip' | 'detection' | 'partition' | 'merkle' | 'traffic'
@@ -204,8 +209,8 @@ export interface Spread {
   isFinished: boolean
 }
 
-/** The latest undisturbed writes in one mode. */
-export interface ModeResult {
+/** The latest undisturbed writes in one style. */
+export interface StyleResult {
   settings: Settings
   members: number
   /** How long each write took to reach all members. The other fields describe the last of them. */
@@ -361,7 +366,7 @@ export interface View {
     /** The packets that the members' taps had no room for. */
     packetsMissed: number
   }
-  gossip: { latest: Spread | null; byMode: ModeResult[] }
+  gossip: { latest: Spread | null; byStyle: StyleResult[] }
   detection: Detection & Heartbeats
   partition: { isSplit: boolean; sides: Side[]; keys: KeyRow[]; repair: Repair | null }
   walk: Walk | null

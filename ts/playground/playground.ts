@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '../common/errors.js'
 import { clearInterval, performance, setInterval, sleep } from '../common/timers.js'
-import { ModeComparison } from './comparison.js'
+import { StyleComparison } from './comparison.js'
 import { Experiment } from './experiment.js'
 import { rejection } from './fleet.js'
 import type { Action, ClusterAction, Settings, View } from './model.js'
@@ -23,7 +23,7 @@ const STEP_TIMEOUT_MS = 120_000
 interface Restart {
   settings: Settings
   members?: number
-  comparison?: ModeComparison
+  comparison?: StyleComparison
   /** Whether later actions wait until the gossip about the joins has stopped. Default true. */
   settles?: boolean
 }
@@ -69,7 +69,7 @@ export class Playground {
 
   /** Starts `members` members. The opening story replaces them with `openingMembers`. */
   static async start(members: number, openingMembers: number): Promise<Playground> {
-    const experiment = await Experiment.start(members, INITIAL_SETTINGS, new ModeComparison())
+    const experiment = await Experiment.start(members, INITIAL_SETTINGS, new StyleComparison())
     return new Playground(experiment, openingMembers)
   }
 
@@ -84,7 +84,7 @@ export class Playground {
     return {
       stories: { all: STORIES.map(({ id, title, text }) => ({ id, title, text })), current: this.#story },
       settings: { values: settings, options: optionsOf(settings) },
-      gossip: { latest: spread?.view ?? null, byMode: comparison.view },
+      gossip: { latest: spread?.view ?? null, byStyle: comparison.view },
       cluster: {
         members,
         links: detection.links,
@@ -157,7 +157,7 @@ export class Playground {
   /** Starts again with an empty comparison. Nothing that waits would outlast that. */
   #reset(restart: Restart): Promise<void> {
     this.#queue.skipWaiting()
-    return this.#enqueueRestart('reset', { ...restart, comparison: new ModeComparison() })
+    return this.#enqueueRestart('reset', { ...restart, comparison: new StyleComparison() })
   }
 
   #configure(changes: Partial<Settings>): Promise<void> {

@@ -9,7 +9,7 @@ const pair = (holder: string, peer: string): string => `${holder} ${peer}`
  */
 export class RoleClassifier {
   readonly #id: number
-  readonly #settings: Pick<Settings, 'mode' | 'flush'>
+  readonly #settings: Pick<Settings, 'style' | 'flush'>
   /** The pairs in which the holder of the write has received a poll that it has not answered. */
   readonly #polled = new Set<string>()
   /** The request that the holder has received in each pair, and has not answered. */
@@ -20,7 +20,7 @@ export class RoleClassifier {
   readonly #relayed = new Set<string>()
 
   /** `id` identifies the write in messages. */
-  constructor(id: number, settings: Pick<Settings, 'mode' | 'flush'>) {
+  constructor(id: number, settings: Pick<Settings, 'style' | 'flush'>) {
     this.#id = id
     this.#settings = settings
   }
@@ -56,10 +56,10 @@ export class RoleClassifier {
 
   /** How the exchange began in which a member offers the write without having been asked for it by ID. */
   #wayOf(packet: Packet): Way {
-    // Where the mode leaves no choice, it decides: a busy member handles polls later than they are due.
-    const { mode, flush } = this.#settings
-    if (mode === 'pull-only') return 'pulled'
-    if (mode === 'push-pull' && !flush && this.#names(packet, 'record')) return 'pulled'
+    // Where the style leaves no choice, it decides: a busy member handles polls later than they are due.
+    const { style, flush } = this.#settings
+    if (style === 'pull') return 'pulled'
+    if (style === 'push-pull' && !flush && this.#names(packet, 'record')) return 'pulled'
     // A packet with a poll of its own starts a new exchange.
     const wasPolled = this.#polled.delete(pair(packet.from, packet.to))
     return wasPolled && !hasPoll(packet) ? 'pulled' : 'pushed'

@@ -1,5 +1,5 @@
 import type { ClusterOptions } from '../options/options.js'
-import { PRESETS, type Settings } from './model.js'
+import { canChooseFlush, PRESETS, type Settings } from './model.js'
 
 const DEFAULT_SETTLE_MS = 3_000
 /** In push-pull, a member stops spreading a rumor after this many contacts with peers that already had it. */
@@ -15,22 +15,26 @@ export const INITIAL_SETTINGS: Settings = {
   lossPercent: 0,
 }
 
-/** The options that decide when a member gossips a write to random peers, and when it stops. */
-function rumorOptionsOf({ mode, flush, hotRounds }: Settings): ClusterOptions['gossip'] {
-  if (mode === 'tree') return {}
-  if (hotRounds > 0) return { flush, rumor: { feedback: false, loss: 'counter', k: hotRounds } }
-  if (mode !== 'push-pull') return { flush }
-  // With the flush, only a stopping rule turns off the relay tree.
-  return { flush, rumor: { feedback: true, loss: 'counter', k: NEEDLESS_CONTACTS_MAX } }
+/** The option `flush`, unless the style has no choice or the same default. */
+function flushOptionOf({ style, flush }: Settings): ClusterOptions['gossip'] {
+  return canChooseFlush(style) && flush !== (style === 'lazy-push') ? { flush } : {}
+}
+
+/** The option that decides when a member stops gossiping a write. */
+function rumorOptionOf({ style, hotRounds }: Settings): ClusterOptions['gossip'] {
+  if (style === 'tree') return {}
+  if (hotRounds > 0) return { rumor: { feedback: false, loss: 'counter', k: hotRounds } }
+  if (style !== 'push-pull') return {}
+  return { rumor: { feedback: true, loss: 'counter', k: NEEDLESS_CONTACTS_MAX } }
 }
 
 /** Returns the options of `Cluster.start` for these settings. Those of the network are injected faults instead. */
 export function optionsOf(
   settings: Settings,
 ): Pick<ClusterOptions, 'gossip' | 'antiEntropy' | 'failureDetector'> {
-  const { mode, fanout, intervalMs, settleMs, model, threshold, heartbeatMs, verdict } = settings
+  const { style, fanout, intervalMs, settleMs, model, threshold, heartbeatMs, verdict } = settings
   return {
-    gossip: { mode: mode === 'tree' ? 'push-pull' : mode, fanout, intervalMs, ...rumorOptionsOf(settings) },
+    gossip: { style, fanout, intervalMs, ...flushOptionOf(settings), ...rumorOptionOf(settings) },
     ...(settleMs === DEFAULT_SETTLE_MS ? {} : { antiEntropy: { settleMs } }),
     failureDetector: {
       model,

@@ -1,6 +1,13 @@
 import { performance } from '../common/timers.js'
 import type { Experiment } from './experiment.js'
-import { type ClusterAction, type Panel, PRESETS, type Settings, STYLES, type StoryInfo } from './model.js'
+import {
+  type ClusterAction,
+  COMPARED_STYLES,
+  type Panel,
+  PRESETS,
+  type Settings,
+  type StoryInfo,
+} from './model.js'
 import { playMsOf, spreadSteps, walkSteps } from './playback.js'
 
 /** How a story controls the playground. Each promise rejects once the user has taken over. */
@@ -26,13 +33,13 @@ export interface Story {
   play(director: Director): Promise<void>
 }
 
-/** The writes whose rounds are averaged for each mode. */
+/** The writes whose rounds are averaged for each style. */
 const COMPARED_WRITES = 3
 /** A rumor that grows cold early can still be lucky, and reach everyone. The story then writes again. */
 const COLD_WRITES_MAX = 5
 
 /** As large as a typical record, and within one datagram. With a tiny value, a copy costs little more than a poll. */
-const PROFILE = { key: 'profile', value: 'name: Ada, city: London '.padEnd(500, '.') }
+const PROFILE = { key: 'profile', value: 'Ada Lovelace, London '.padEnd(500, '.') }
 
 const isIdle = ({ meter }: Experiment): boolean => meter.idleMs >= 1_000
 const isFinished = ({ spread }: Experiment): boolean => spread?.view.isFinished === true
@@ -80,7 +87,7 @@ export const openingStory = (members: number): Story => ({
   panel: 'gossip',
   async play(director) {
     director.say('Starting. Click to take over')
-    await director.start(members, STYLES['push-pull'], { settles: false })
+    await director.start(members, COMPARED_STYLES['push-pull'], { settles: false })
     for (let write = 0; write < OPENING_WRITES; write++) {
       const member = `m${1 + Math.floor((write * members) / OPENING_WRITES)}`
       director.say(`${member} gossips a write. Click to take over`)
@@ -93,7 +100,7 @@ export const STORIES: readonly (Story & StoryInfo)[] = [
   {
     id: 'write',
     title: 'Spread a write',
-    text: "One of 24 members writes a key, and every moving dot is a real datagram. In hearsay's default mode, each member forwards the write to a few others, so it arrives in waves, with one copy for each member.",
+    text: "One of 24 members writes a key, and every moving dot is a real datagram. In hearsay's default style, each member forwards the write to a few others, so it arrives in waves, with one copy for each member.",
     panel: 'gossip',
     async play(director) {
       director.say('Starting 24 members on a slow network')
@@ -109,9 +116,12 @@ export const STORIES: readonly (Story & StoryInfo)[] = [
     panel: 'gossip',
     async play(director) {
       for (const [settings, text] of [
-        [STYLES.push, 'Push: members that have the write send it. Late copies are mostly redundant'],
-        [STYLES.pull, 'Pull: all members poll. It starts slowly, and finishes quickly'],
-        [STYLES['push-pull'], 'Push-pull: one call works in both directions, so it needs the fewest rounds'],
+        [COMPARED_STYLES.push, 'Push: members that have the write send it. Late copies are mostly redundant'],
+        [COMPARED_STYLES.pull, 'Pull: all members poll. It starts slowly, and finishes quickly'],
+        [
+          COMPARED_STYLES['push-pull'],
+          'Push-pull: one call works in both directions, so it needs the fewest rounds',
+        ],
       ] as const) {
         director.say('Starting 16 members')
         await director.start(16, settings)
@@ -122,13 +132,14 @@ export const STORIES: readonly (Story & StoryInfo)[] = [
     },
   },
   {
+    // Released scripts request it by this ID.
     id: 'modes',
-    title: 'Compare modes',
-    text: 'Three writes of 500 bytes spread through 24 members in each mode, in real time. The tables have their rounds beside the published formulas, and the bytes that were sent until all members had the write, and afterwards.',
+    title: 'Compare styles',
+    text: 'Three writes of 500 bytes spread through 24 members in each style, in real time. The tables have their rounds beside the published formulas, and the bytes that were sent until all members had the write, and afterwards.',
     panel: 'gossip',
     isSlow: false,
     async play({ say, start, act, until }) {
-      for (const [name, settings] of Object.entries(STYLES)) {
+      for (const [name, settings] of Object.entries(COMPARED_STYLES)) {
         say(`Starting 24 members for ${name}`)
         await start(24, { ...settings, intervalMs: 200, delayMs: 10 })
         for (let write = 1; write <= COMPARED_WRITES; write++) {
@@ -146,7 +157,7 @@ export const STORIES: readonly (Story & StoryInfo)[] = [
     panel: 'gossip',
     async play(director) {
       director.say('Starting 16 members')
-      await director.start(16, { ...STYLES.push, hotRounds: 2, settleMs: 5_000 })
+      await director.start(16, { ...COMPARED_STYLES.push, hotRounds: 2, settleMs: 5_000 })
       for (let write = 0; write < COLD_WRITES_MAX; write++) {
         director.say(
           write === 0 ? 'm1 writes a key' : 'That rumor was lucky, and missed no member. m1 writes again',

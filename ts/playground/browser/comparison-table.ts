@@ -1,11 +1,11 @@
-import { hasRounds, type Mode, type ModeResult } from '../model.js'
+import { canChooseFlush, hasRounds, type Style, type StyleResult } from '../model.js'
 import { type Child, html, note, table } from './dom.js'
-import { duration, exactBytes, MODE_LABELS } from './format.js'
+import { duration, exactBytes, STYLE_LABELS } from './format.js'
 
 /** The expected rounds until n members have a rumor, with one call in each round, up to an added constant. */
-const PUBLISHED: Partial<Record<Mode, { formula: string; rounds(n: number): number }>> = {
+const PUBLISHED: Partial<Record<Style, { formula: string; rounds(n: number): number }>> = {
   push: { formula: 'log₂ n + ln n', rounds: (n) => Math.log2(n) + Math.log(n) },
-  'pull-only': { formula: 'log₂ n + log₂ ln n', rounds: (n) => Math.log2(n) + Math.log2(Math.log(n)) },
+  pull: { formula: 'log₂ n + log₂ ln n', rounds: (n) => Math.log2(n) + Math.log2(Math.log(n)) },
   'push-pull': {
     formula: 'log₃ n + log₂ ln n',
     rounds: (n) => Math.log(n) / Math.log(3) + Math.log2(Math.log(n)),
@@ -14,14 +14,16 @@ const PUBLISHED: Partial<Record<Mode, { formula: string; rounds(n: number): numb
 /** The formulas describe large groups, and are meaningless for smaller ones than this. */
 const MEMBERS_MIN = 4
 
-function published({ settings, members }: ModeResult): Child {
-  const { mode, fanout, flush, lossPercent } = settings
-  const { formula, rounds } = PUBLISHED[mode] ?? {}
-  if (rounds === undefined || fanout !== 1 || flush || lossPercent > 0 || members < MEMBERS_MIN) return '–'
+function published({ settings, members }: StyleResult): Child {
+  const { style, fanout, flush, lossPercent } = settings
+  const { formula, rounds } = PUBLISHED[style] ?? {}
+  const isFlushed = flush && canChooseFlush(style)
+  if (rounds === undefined || fanout !== 1 || isFlushed || lossPercent > 0 || members < MEMBERS_MIN)
+    return '–'
   return html('span', {}, html('small', {}, `${formula} =`), rounds(members).toFixed(1))
 }
 
-function measured({ settings, durationsMs }: ModeResult): Child {
+function measured({ settings, durationsMs }: StyleResult): Child {
   const mean = durationsMs.reduce((sum, ms) => sum + ms, 0) / durationsMs.length
   const inRounds = (ms: number): string => (ms / settings.intervalMs).toFixed(1)
   const [total, each] = hasRounds(settings)
@@ -35,16 +37,16 @@ function measured({ settings, durationsMs }: ModeResult): Child {
   )
 }
 
-function swatch({ settings }: ModeResult, detail: string): Child {
+function swatch({ settings }: StyleResult, detail: string): Child {
   return html(
     'span',
-    { class: `swatch mode-${settings.mode}` },
-    MODE_LABELS[settings.mode],
+    { class: `swatch style-${settings.style}` },
+    STYLE_LABELS[settings.style],
     html('small', {}, detail),
   )
 }
 
-export function drawComparison(results: readonly ModeResult[]): Child[] {
+export function drawComparison(results: readonly StyleResult[]): Child[] {
   const rounds = results.map((result) => [
     swatch(result, `n = ${result.members}`),
     measured(result),
@@ -56,7 +58,7 @@ export function drawComparison(results: readonly ModeResult[]): Child[] {
     return [name, String(copies), exactBytes(bytesUntilAll), exactBytes(bytes - bytesUntilAll)]
   })
   return [
-    table('numbers comparison', ['Mode', 'Rounds', 'Published'], rounds),
+    table('numbers comparison', ['Style', 'Rounds', 'Published'], rounds),
     table('numbers comparison costs', ['Last write', 'Copies', 'Until all have it', 'Afterwards'], costs),
     note(
       'A write can be two rounds off by chance, so write again for a mean. The formulas omit a constant of up to about one round. With a tiny value, polls cost more than redundant copies. The buttons above also set the fanout, the delay and the time until a repair.',

@@ -1,11 +1,11 @@
-import type { Mode } from '../model.js'
+import type { Style } from '../model.js'
 
-export const MODE_LABELS: Readonly<Record<Mode, string>> = {
+export const STYLE_LABELS: Readonly<Record<Style, string>> = {
   tree: 'relay tree',
   'push-pull': 'push-pull',
   push: 'push',
-  pull: 'lazy push',
-  'pull-only': 'pull',
+  pull: 'pull',
+  'lazy-push': 'lazy push',
 }
 
 export const bytes = (n: number): string =>

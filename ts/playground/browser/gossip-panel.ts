@@ -1,12 +1,12 @@
-import { assignment, hasRounds, type ModeResult, type Spread, type View } from '../model.js'
+import { assignment, hasRounds, type Spread, type StyleResult, type View } from '../model.js'
 import { type Axis, type Chart, chart } from './chart.js'
 import { drawComparison } from './comparison-table.js'
 import { byId, type Child, figures, fill, html, note, setAttributes, svg, table } from './dom.js'
-import { count, duration, exactBytes, MODE_LABELS } from './format.js'
+import { count, duration, exactBytes, STYLE_LABELS } from './format.js'
 import { icon, SYMBOLS, tally } from './symbols.js'
 
 /** How the members got one write. */
-type Curve = Pick<ModeResult, 'settings' | 'members' | 'arrivalsMs'>
+type Curve = Pick<StyleResult, 'settings' | 'members' | 'arrivalsMs'>
 
 /** The line in the chart that marks the moment on the stage. */
 let playhead: { line: SVGElement; x: Chart['x']; maxMs: number } | undefined
@@ -41,11 +41,11 @@ function drawCurves(curves: readonly Curve[], latest: Curve | undefined, height:
   for (const curve of curves) {
     const { settings, members, arrivalsMs } = curve
     const steps = arrivalsMs.map((ms, at) => `H${x(ms)}V${y((at + 1) / members)}`).join('')
-    const kind = `curve mode-${settings.mode}`
+    const kind = `curve style-${settings.style}`
     const end = { cx: x(lastArrival(curve)), cy: y(arrivalsMs.length / members) }
     root.append(
       svg('path', { class: curve === latest ? `${kind} is-latest` : kind, d: `M${x(0)},${y(0)}${steps}` }),
-      svg('circle', { class: `dot mode-${settings.mode}`, r: 3.5, ...end }),
+      svg('circle', { class: `dot style-${settings.style}`, r: 3.5, ...end }),
     )
   }
   return root
@@ -67,7 +67,7 @@ function describe({ writer, key, value, settings, receipts, members, bytes, copi
   const lastMs = receipts.at(-1)?.atMs ?? 0
   const action = `${writer} ${value === null ? 'deleted' : 'wrote'} `
   return [
-    html('p', { class: 'lead' }, action, what, ` and spread it by ${MODE_LABELS[settings.mode]}`),
+    html('p', { class: 'lead' }, action, what, ` and spread it by ${STYLE_LABELS[settings.style]}`),
     figures(
       ['Members reached', `${receipts.length} of ${members}`],
       hasRounds(settings)
@@ -92,15 +92,15 @@ function drawPackets({ flights, omitted }: Spread): Child[] {
   ]
 }
 
-export function drawGossip({ latest, byMode }: View['gossip']): void {
+export function drawGossip({ latest, byStyle }: View['gossip']): void {
   // Rounds and hops do not share an axis.
   const inRounds = latest === null || hasRounds(latest.settings)
-  const others = byMode.filter(
-    ({ settings }) => settings.mode !== latest?.settings.mode && hasRounds(settings) === inRounds,
+  const others = byStyle.filter(
+    ({ settings }) => settings.style !== latest?.settings.style && hasRounds(settings) === inRounds,
   )
   const current =
     latest === null ? undefined : { ...latest, arrivalsMs: latest.receipts.map(({ atMs }) => atMs) }
-  const isComparing = byMode.some(({ settings }) => hasRounds(settings))
+  const isComparing = byStyle.some(({ settings }) => hasRounds(settings))
   const invitation = html(
     'p',
     { class: 'lead' },
@@ -112,7 +112,7 @@ export function drawGossip({ latest, byMode }: View['gossip']): void {
     byId('spread'),
     ...(latest === null ? [invitation] : describe(latest)),
     drawCurves(current === undefined ? others : [...others, current], current, isComparing ? 138 : 240),
-    ...(isComparing ? drawComparison(byMode) : []),
+    ...(isComparing ? drawComparison(byStyle) : []),
     ...(latest === null ? [] : drawPackets(latest)),
   )
 }

@@ -1,7 +1,16 @@
-import { MODES, PHI_MODELS, PRESETS, RANGES, type Settings, STYLES, type View } from '../model.js'
+import {
+  COMPARED_STYLES,
+  canChooseFlush,
+  PHI_MODELS,
+  PRESETS,
+  RANGES,
+  type Settings,
+  STYLES,
+  type View,
+} from '../model.js'
 import { send } from './api.js'
 import { byId, fill, html, onPress, setAttributes, setText } from './dom.js'
-import { MODE_LABELS } from './format.js'
+import { STYLE_LABELS } from './format.js'
 
 type Field = HTMLInputElement | HTMLSelectElement
 
@@ -24,7 +33,7 @@ export function connectSettings(): void {
     const { name } = field
     const range = name in RANGES ? RANGES[name as keyof typeof RANGES] : undefined
     if (range !== undefined) setAttributes(field, { min: range[0], max: range[1] })
-    if (name === 'mode') fill(field, ...MODES.map((mode) => option(mode, MODE_LABELS[mode])))
+    if (name === 'style') fill(field, ...STYLES.map((style) => option(style, STYLE_LABELS[style])))
     if (name === 'model') fill(field, ...PHI_MODELS.map((model) => option(model)))
     field.addEventListener('change', async () => {
       if (!(await send({ type: 'configure', settings: { [name]: read(field) } }))) show(field)
@@ -32,8 +41,8 @@ export function connectSettings(): void {
   }
   for (const [name, settings] of Object.entries(PRESETS))
     onPress(`preset-${name}`, () => send({ type: 'configure', settings }))
-  for (const [name, settings] of Object.entries(STYLES)) {
-    const [id, title] = [`style-${settings.mode}`, 'Restart the members in this style. Then write a key']
+  for (const [name, settings] of Object.entries(COMPARED_STYLES)) {
+    const [id, title] = [`style-${settings.style}`, 'Restart the members in this style. Then write a key']
     byId('styles').append(html('button', { id, type: 'button', title }, name))
     onPress(id, () => send({ type: 'configure', settings }))
   }
@@ -54,11 +63,13 @@ export function drawSettings({ values, options }: View['settings']): void {
     )
     setAttributes(byId(`preset-${name}`), { 'aria-pressed': String(matches) })
   }
-  for (const { mode } of Object.values(STYLES))
-    setAttributes(byId(`style-${mode}`), { 'aria-pressed': String(mode === values.mode) })
-  for (const field of fields())
-    field.disabled = values.mode === 'tree' && (field.name === 'flush' || field.name === 'hotRounds')
-  byId('tree-note').hidden = values.mode !== 'tree'
+  for (const { style } of Object.values(COMPARED_STYLES))
+    setAttributes(byId(`style-${style}`), { 'aria-pressed': String(style === values.style) })
+  for (const field of fields()) {
+    if (field.name === 'flush') field.disabled = !canChooseFlush(values.style)
+    if (field.name === 'hotRounds') field.disabled = values.style === 'tree'
+  }
+  byId('tree-note').hidden = values.style !== 'tree'
   const source = JSON.stringify(options)
     .replace(/"(\w+)":/g, ' $1: ')
     .replaceAll('"', "'")
