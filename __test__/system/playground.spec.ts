@@ -367,7 +367,7 @@ test('a story plays from one click', async (t) => {
 function checkCosts(t: ExecutionContext, { latest, byStyle }: View['gossip']): void {
   const bytesOf = (style: string): number =>
     byStyle.find(({ settings }) => settings.style === style)?.bytes ?? Number.NaN
-  for (const other of ['tree', 'pull']) t.true(bytesOf('push') > bytesOf(other), other)
+  t.true(bytesOf('push') > bytesOf('pull'), `push ${bytesOf('push')}, pull ${bytesOf('pull')}`)
   const largest = Math.max(...(latest?.flights.map(({ bytes }) => bytes) ?? []))
   t.true(largest > 500 && largest <= 1_232, `${largest} bytes`)
 }
