@@ -454,14 +454,15 @@ impl Config {
         c
     }
 
-    /// Lets locks, claims and atomic updates outlast a stall, for tests on a busy machine. Renewals stay as
-    /// frequent, and failovers take longer. Peers are not told (`L32`), so all members of a cluster must do this.
+    /// Lets locks, claims and atomic updates outlast a stall, for tests on a busy machine. Locks in use are renewed
+    /// as often, and failovers take longer. Peers are not told (`L32`), so all members of a cluster must do this.
     pub fn extend_leases(&mut self) {
         // A wait for both leases to expire then takes 47 s, which is within the minute that tests allow.
         const FACTOR: u32 = 6;
         self.locks.session *= u64::from(FACTOR);
         self.locks.lease *= u64::from(FACTOR);
         self.locks.margin *= u64::from(FACTOR);
+        self.locks.hold *= u64::from(FACTOR);
         self.update_stall_timeout *= FACTOR;
         self.seed_discovery_timeout *= FACTOR;
     }

@@ -73,3 +73,14 @@ fn every_profile_is_valid() {
     config.detector.relays = 0;
     assert_eq!(config.check().unwrap_err().path, "relays");
 }
+
+#[test]
+fn extended_leases_keep_the_ratios_of_every_profile() {
+    let in_margins = |c: &Config| [c.locks.session, c.locks.lease, c.locks.hold].map(|t| t / c.locks.margin);
+    for usual in [Config::local(), Config::lan(), Config::wan()] {
+        let mut extended = usual.clone();
+        extended.extend_leases();
+        assert!(extended.locks.lease > usual.locks.lease);
+        assert_eq!(in_margins(&extended), in_margins(&usual));
+    }
+}
