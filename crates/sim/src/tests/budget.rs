@@ -1,5 +1,5 @@
 //! Tests the bandwidth limit: no member may send more than 1.3 times the limit in any second, also with
-//! bursts and large records.
+//! bursts and large records. Only a restart of all members has a higher bound.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -84,15 +84,22 @@ fn members_that_restart_together_stay_within_a_small_budget() {
     // All 55 members of this case restart in the same instant, from their disks. Their handshakes use up
     // the rate and the burst of the first seed, which must still compare its entries with them.
     let mut case = crate::histories::swarm::draw(32_002_766);
-    // The acknowledgements of heartbeats are never delayed, so the busiest second depends on the world's seed. It
-    // has 1.3 to 1.4 times the limit with about one seed in ten (`T14`).
-    case.seed += 1;
-    let mut world = case.play(None);
-    world.run(Duration::from_secs(5));
-    kept(&world, case.bytes_per_second);
-    let busiest = busiest(&world);
-    println!("busiest second {busiest} of {}", case.bytes_per_second);
-    assert!(busiest > case.bytes_per_second * 6 / 5, "the case no longer exhausts the budget");
+    // Heartbeats, handshakes and the guaranteed share of large records overdraw the budget, so single seeds
+    // exceed the bound of the other tests (`T14`).
+    let bytes_max = case.bytes_per_second * 145 / 100;
+    let mut busiest_seconds = Vec::new();
+    for seed in 0..10 {
+        case.seed = seed;
+        let mut world = case.play_prepared(|world| world.checker.allow_bytes_per_second(bytes_max));
+        world.run(Duration::from_secs(5));
+        assert!(world.checker.failures.is_empty(), "seed {seed}: {:?}", world.checker.failures);
+        busiest_seconds.push(busiest(&world));
+    }
+    println!("busiest seconds {busiest_seconds:?} of {}", case.bytes_per_second);
+    busiest_seconds.sort_unstable();
+    let (median, most) = (busiest_seconds[5], busiest_seconds[9]);
+    assert!(median <= case.bytes_per_second * 13 / 10 && most <= bytes_max, "{busiest_seconds:?}");
+    assert!(most > case.bytes_per_second * 6 / 5, "the case no longer exhausts the budget");
 }
 
 #[test]
