@@ -22,13 +22,15 @@ extendLeases()
 staggerTests()
 
 test('a cluster with manual bootstrap grants locks only after bootstrap-locks', async (t) => {
-  await using members = await createSteadyCluster(3, { locks: { bootstrap: 'manual' } })
+  await using members = await createSteadyCluster(3, { locks: { bootstrap: 'manual' }, logger: {} })
   const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
   const refused = { code: 'ERR_HEARSAY_NO_QUORUM', message: /hearsay bootstrap-locks/ }
   await t.throwsAsync(a.lock('key', { timeoutMs: 2_000 }), refused)
   await t.throwsAsync(order(a, { timeoutMs: 200 }), refused)
-  await until(() => problem(a, 'locks-not-bootstrapped'))
   const waiting = a.lock('key', () => 'granted', wait)
+  await until(() => problem(a, 'locks-not-bootstrapped')?.severity === 'error', wait)
+  t.like(a.health(), { healthy: false, ready: true, live: true })
+  t.is(problem(c, 'locks-not-bootstrapped')?.severity, 'warning', 'no call of this member waits')
   const { port } = await b.listen({ port: 0 })
   const answer = await hearsay(['bootstrap-locks'], { HEARSAY_HTTP: `127.0.0.1:${port}` })
   t.like(answer, { code: 0, stdout: 'locks are bootstrapped\n' })
@@ -36,6 +38,16 @@ test('a cluster with manual bootstrap grants locks only after bootstrap-locks', 
   await c.lock('key', () => {}, wait)
   t.false(await c.bootstrapLocks())
   t.is(problem(a, 'locks-not-bootstrapped'), undefined)
+})
+
+test('bootstrapLocks names the missing members, and never advises itself', async (t) => {
+  await using early = await Cluster.start({ bootstrapExpect: 2, locks: { bootstrap: 'manual' }, logger: {} })
+  const calls = [100, 600].map((timeoutMs) => early.bootstrapLocks({ timeoutMs }).then(String, String))
+  for (const message of await Promise.all(calls)) {
+    t.regex(message, /needs 2 members \(bootstrapExpect\)/)
+    t.notRegex(message, /bootstrap-locks/)
+  }
+  await t.throwsAsync(early.lock('key', { timeoutMs: 100 }), { message: /hearsay bootstrap-locks/ })
 })
 
 /**

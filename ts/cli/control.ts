@@ -47,7 +47,7 @@ const bootstrapLocks: Command = {
   name: 'bootstrap-locks',
   summary: "starts the locks of a cluster that has locks.bootstrap: 'manual'",
   details:
-    'Run it once, on one member, while all running members can reach each other. It changes nothing if that member already knows voters.',
+    'Run it once, on one member, while all running members can reach each other. It changes nothing if that member already knows voters, and fails while their storage directories are missing. On a new member, or one without the option, it can create a second group during a partition.',
   async run({ client, output }) {
     const answer = await client.request<{ bootstrapped: boolean }>('v1/bootstrap-locks', {
       method: 'POST',

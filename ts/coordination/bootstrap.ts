@@ -17,6 +17,15 @@ export async function awaitGrant(locks: Locks, timeoutMs: number, signal?: Abort
   await held.release()
 }
 
+/** The number of `bootstrapLocks` calls in progress on each member. The last one to finish revokes the permission. */
+const pendingCalls = new WeakMap<Locks, number>()
+
+function countCalls(locks: Locks, change: number): number {
+  const count = (pendingCalls.get(locks) ?? 0) + change
+  pendingCalls.set(locks, count)
+  return count
+}
+
 /** @internal See `Cluster.bootstrapLocks`. */
 export async function bootstrapLocks(
   native: () => NativeCluster,
@@ -25,11 +34,13 @@ export async function bootstrapLocks(
 ): Promise<boolean> {
   const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checkWait(options, 'bootstrapLocks')
   const permit = (ms: number): boolean => callAddon(native(), (addon) => addon.permitBootstrap(ms))
+  countCalls(locks, 1)
   try {
-    if (!permit(timeoutMs)) return false
+    // The permission must outlast the call. Otherwise a timeout would name the missing permission as its cause.
+    if (!permit(Number.MAX_SAFE_INTEGER)) return false
     await awaitGrant(locks, timeoutMs, signal)
     return true
   } finally {
-    attempt(() => permit(0))
+    if (countCalls(locks, -1) === 0) attempt(() => permit(0))
   }
 }

@@ -8,6 +8,8 @@ import { quotaRemedy, storeFillingText } from './limits.js'
 
 type ProblemText = readonly [message: string, remedy: string]
 
+const ORIGINAL_DIRECTORY = 'its original storage directory: a copy or a restored backup does not count'
+
 function formatDuration(ms: number | undefined): string {
   const secs = Math.round((ms ?? 0) / 1_000)
   if (secs < 120) return `${secs} s`
@@ -224,9 +226,9 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   ],
   'locks-not-bootstrapped': ({ detail, member }) =>
     detail
-      ? [`no lock can be granted: ${detail}`, missingVoterRemedy(member)]
+      ? [`no lock can be granted: ${detail}`, missingVoterRemedy(member, ORIGINAL_DIRECTORY)]
       : [
-          "no lock can be granted: `locks.bootstrap` is 'manual', and this member knows no voters that are running",
+          "no lock can be granted: `locks.bootstrap` is 'manual' in this cluster, and this member knows no voters that are running",
           'If other members grant locks, repair the network between them and this member. Otherwise run once: hearsay bootstrap-locks',
         ],
   'lock-groups-merged': ({ facts }) => [
@@ -370,8 +372,8 @@ export function toProblem(found: Finding): Problem {
 }
 
 /** `member` is empty unless locks wait for that voter, and `forceLeave` ends the wait. */
-function missingVoterRemedy(member: string): string {
+function missingVoterRemedy(member: string, directory = 'its storage directory'): string {
   return member
-    ? `Reconnect ${member}, or start it with its storage directory. ${forceLeaveAdvice(member)}`
+    ? `Reconnect ${member}, or start it with ${directory}. ${forceLeaveAdvice(member)}`
     : 'Restore the network or the seeds first. If you have confirmed that the missing processes have stopped, run: hearsay recover'
 }

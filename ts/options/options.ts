@@ -275,7 +275,8 @@ export interface ClusterOptions {
          * With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
          * an operator does, which rules out a split brain (docs/production/quorum.md#bootstrap-manually).
          * With `storage` that is needed only once: after a restart of all members, locks resume when the
-         * directories of the last voters are back. Set the same on all members. Default `'auto'`.
+         * directories of the last voters are back. A member without the option follows the members that have
+         * it. Default `'auto'`.
          */
         bootstrap?: 'auto' | 'manual' | undefined
         /**

@@ -239,10 +239,14 @@ pub enum LockRule {
     PortsProveNothing,
     /// Nor does another member at that address (`L33`).
     AddressesProveNothing,
+    /// A member without manual bootstrap adopts that mode from its peers (`L34`).
+    ManualPeers,
+    /// An operator cannot bootstrap a group while locks wait for directories (`L34`).
+    MustResume,
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 39] = [
+    pub const ALL: [(LockRule, &str); 41] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -280,6 +284,8 @@ impl LockRule {
         (LockRule::MissedUpdates, "missed-updates"),
         (LockRule::Signs, "signs"),
         (LockRule::NewFlows, "new-flows"),
+        (LockRule::ManualPeers, "manual-peers"),
+        (LockRule::MustResume, "must-resume"),
         (LockRule::PortsProveNothing, "ports-prove-nothing"),
         (LockRule::AddressesProveNothing, "addresses-prove-nothing"),
     ];

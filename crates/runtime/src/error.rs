@@ -76,6 +76,7 @@ impl Error {
                 CallError::StillAlive => "ERR_HEARSAY_ARGUMENT",
                 CallError::UnknownMember | CallError::Gone(_) => "ERR_HEARSAY_UNKNOWN_MEMBER",
                 CallError::TooManyObserved { .. } => "ERR_HEARSAY_OBSERVED",
+                CallError::MissingDirectories(_) => "ERR_HEARSAY_NO_QUORUM",
                 CallError::Left => "ERR_HEARSAY_STOPPED",
                 CallError::Config(_) => "ERR_HEARSAY_OPTION",
             },

@@ -8,6 +8,7 @@ mod explore;
 mod far_failover;
 mod forced_term;
 mod leave;
+mod manual;
 mod merge;
 mod non_voter;
 mod offer;
@@ -41,6 +42,7 @@ pub use bootstrap::{Joined, Vacancy};
 use campaign::{Campaign, Proposal};
 use client::Client;
 use leave::Handover;
+use manual::ManualPeers;
 use removal::RemovalWait;
 pub use resumption::Resumption;
 use revival::HeirPromise;
@@ -71,6 +73,7 @@ pub struct Locks {
     round_trips: RoundTrips,
     eligibility: Eligibility,
     profiles: Profiles,
+    manual_peers: ManualPeers,
     term: Option<Term>,
     vote: Vote,
     promise: Option<HeirPromise>,
@@ -108,6 +111,7 @@ impl Locks {
             round_trips: RoundTrips::default(),
             eligibility: Eligibility::default(),
             profiles: Profiles::default(),
+            manual_peers: ManualPeers::default(),
             term: None,
             vote: Vote::default(),
             promise: None,
@@ -147,6 +151,7 @@ impl Locks {
         self.round_trips = before.round_trips;
         self.eligibility = before.eligibility;
         self.profiles = before.profiles;
+        self.manual_peers = before.manual_peers;
         self.bootstrap.joined = before.bootstrap.joined;
         self.inherit_saved_votes(before.saved_votes);
         self.events = before.events;

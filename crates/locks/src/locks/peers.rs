@@ -134,6 +134,7 @@ impl Locks {
             && !self.vote.invited_voters.contains(&id)
         {
             self.peers.remove(&id);
+            self.manual_peers.forget(id);
             self.recount_probation();
         }
     }
@@ -183,6 +184,7 @@ impl Locks {
                 self.peers.remove(&id);
                 self.eligibility.forget(id);
                 self.profiles.forget(id);
+                self.manual_peers.forget(id);
             }
         }
     }

@@ -111,6 +111,8 @@ pub const REPAIRS_BY_STREAM: u64 = 1 << 50;
 pub const ID_HAS_HOST_HASH: u64 = 1 << 53;
 /// Capability bit: the member votes only while no other member can (`L12`).
 pub const DECLINES_TO_VOTE: u64 = 1 << 57;
+/// Capability bit: the member has `locks.bootstrap: 'manual'` (`L34`).
+pub const BOOTSTRAPS_MANUALLY: u64 = 1 << 56;
 /// Capability bit: the member has the lock leases of the profiles `local` and `lan` (`L32`). The previous release sets
 /// neither this bit nor [`HAS_LONG_LEASES`].
 pub const HAS_SHORT_LEASES: u64 = 1 << 62;

@@ -357,6 +357,8 @@ pub enum CallError {
     Gone(&'static str),
     /// Too many members are observed already.
     TooManyObserved { max: usize },
+    /// Locks cannot be bootstrapped, because they wait for storage directories. The text names them, and the remedy.
+    MissingDirectories(String),
     /// This member has left.
     Left,
     /// An option is out of its range.
@@ -401,6 +403,9 @@ impl std::fmt::Display for CallError {
             }
             CallError::Gone(how) => write!(f, "the member {how}"),
             CallError::TooManyObserved { max } => write!(f, "at most {max} members can be observed"),
+            CallError::MissingDirectories(reason) => {
+                write!(f, "the cluster was bootstrapped before, so nothing was changed: {reason}")
+            }
             CallError::Left => f.write_str("this member has left"),
             CallError::Config(e) => e.fmt(f),
         }

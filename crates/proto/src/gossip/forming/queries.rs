@@ -16,7 +16,7 @@ use crate::time::Now;
 /// Why a member that needs a lock has no group of voters.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BootstrapProblem {
-    /// `locks.bootstrap` is `'manual'`, and no operator has bootstrapped the locks.
+    /// Bootstrap is manual, and no operator has bootstrapped the locks.
     Manual,
     /// Locks wait for voters from before a restart.
     EarlierVoters(EarlierVotersWait),
@@ -96,6 +96,11 @@ impl Gossip {
             return None;
         }
         self.describe_missing_voters().map(BootstrapProblem::NoQuorum)
+    }
+
+    /// Whether a call of this member has waited for a group of voters for several seconds.
+    pub fn is_bootstrap_stalled(&self) -> bool {
+        self.locking.locks.is_bootstrap_stalled()
     }
 
     /// Whether this member may have missed updates (`U13`).

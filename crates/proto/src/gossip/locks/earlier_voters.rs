@@ -9,7 +9,7 @@ use crate::shared::member::MemberId;
 /// Why a member cannot bootstrap a group of voters after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EarlierVotersWait {
-    /// Whether `locks.bootstrap` is `'manual'`, so that locks need the storage directories of the voters.
+    /// Whether bootstrap is manual, so that locks need the storage directories of the voters.
     pub is_manual: bool,
     /// Sorted by name. Never empty.
     pub voters: Vec<EarlierVoter>,
@@ -54,8 +54,9 @@ impl EarlierVotersWait {
         let mut commands =
             Vec::from_iter(names.map(|name| format!("hearsay force-leave {}", quote_for_shell(name))));
         commands.dedup();
+        let copies = if self.is_manual { " (a copy of a directory does not count)" } else { "" };
         format!(
-            "start or reconnect them first; if you have confirmed that they have stopped permanently, run `{}`",
+            "start or reconnect them first{copies}; if you have confirmed that they have stopped permanently, run `{}`",
             commands.join("; ")
         )
     }
@@ -75,9 +76,18 @@ fn quote_for_shell(name: &str) -> String {
 }
 
 impl Gossip {
+    /// Why an operator's bootstrap is rejected, as text for the user. `None` while members are still arriving, because
+    /// they may bring the missing directories.
+    pub(in crate::gossip) fn describe_rejected_bootstrap(&self) -> Option<String> {
+        let must_resume = self.with_view(|view| self.forming.must_resume(view, &self.locking.locks));
+        let wait = self.earlier_voters_wait().filter(|_| must_resume)?;
+        let is_lasting = wait.missing_members.is_none() && self.forming.have_directories_settled();
+        is_lasting.then(|| format!("{}; {}", wait.describe(&wait.voters), wait.advice()))
+    }
+
     /// The wait for the voters from before a restart, if that is what keeps this member from having a group.
     pub(in crate::gossip) fn earlier_voters_wait(&self) -> Option<EarlierVotersWait> {
-        let is_manual = self.config.locks.is_bootstrap_manual;
+        let is_manual = self.locking.locks.is_bootstrap_manual();
         let awaited = self.with_view(|view| self.forming.awaited_earlier_voters(view, &self.locking.locks));
         if awaited.is_empty() || !self.locking.locks.lacks_group() {
             return None;

@@ -14,7 +14,8 @@ use crate::time::Now;
 /// Ends each error about a missing quorum.
 pub(super) const RECOVERY_ADVICE: &str = "restore the network or the seeds first; if you have confirmed that the missing \
                                processes have stopped, run `hearsay recover`";
-const MANUAL_BOOTSTRAP_ADVICE: &str = "locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once";
+const MANUAL_BOOTSTRAP_ADVICE: &str =
+    "locks.bootstrap is 'manual' in this cluster, so run `hearsay bootstrap-locks` once";
 /// A rollout removes no old pod until the new one is ready, so a new pod can wait for old ones forever.
 const CRASH_LOOP_ADVICE: &str = "if they are old pods that crash-loop, scale to zero and up again";
 
@@ -64,7 +65,7 @@ impl Gossip {
             return Some(text);
         }
         Some(match self.config.deployment_size {
-            _ if self.config.locks.is_bootstrap_manual => format!("{text}; {LATE_EXITS}"),
+            _ if self.locking.locks.is_bootstrap_manual() => format!("{text}; {LATE_EXITS}"),
             0 => format!("{text}; {LATE_EXITS}; to prevent this in future, set storage"),
             size => format!(
                 "{text}; {LATE_EXITS}; locks resume once exactly {size} members (deploymentSize) are live, unless a member that was lost with the quorum is still dead"

@@ -169,3 +169,13 @@ fn members_report_live_peers_with_other_leases() {
     world.run(secs(3));
     assert_eq!(mismatch(&mut world, 1), None, "the profile of an older release is unknown");
 }
+
+#[test]
+fn a_peer_that_declines_to_vote_raises_no_warning() {
+    let mut world = cluster(&[Wan, Wan]);
+    let job = add(&mut world, Lan, false);
+    world.run(secs(5));
+    let warns =
+        [0, 1, job].map(|host| world.command(host, |gossip, now| gossip.profile_mismatch(now)).is_some());
+    assert_eq!(warns, [false, false, true]);
+}

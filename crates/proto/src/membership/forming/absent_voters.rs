@@ -9,6 +9,7 @@ use std::time::Duration;
 use hearsay_locks::Locks;
 use hearsay_locks::types::{LockRule, Presence, VOTERS_MAX};
 
+use super::resumption::uses_directories;
 use super::{Action, Context, Forming, View};
 use crate::shared::member::{Claim, Liveness, MemberId};
 use crate::shared::roster::Roster;
@@ -64,7 +65,7 @@ fn absent_voters<'a>(view: &'a View<'_>, locks: &'a Locks) -> impl Iterator<Item
     let is_enabled = !view.config.locks.experiment_disables(LockRule::UnknownVoters);
     // The member table can list the voters of the previous group as dead, although their directories are back.
     let is_dead_rival = |id: MemberId| {
-        view.config.locks.is_bootstrap_manual
+        uses_directories(view, locks)
             && !view.roster.is_live(id)
             && locks.term().is_some_and(|term| !term.voters.contains(&id))
     };
@@ -144,6 +145,7 @@ impl Forming {
 
     /// Reports the voters to a member that is about to learn the term, because this member may exit before it can answer a poll.
     pub(super) fn introduce_voters(&self, cx: &mut Context<'_>, to: MemberId) {
+        self.introduce_directories(cx, to);
         for id in cx.locks.term().map_or(Vec::new(), |term| term.voters.clone()) {
             self.report_voter(cx, to, id);
         }

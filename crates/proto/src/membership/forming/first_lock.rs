@@ -229,6 +229,7 @@ impl Forming {
             vacancy,
             joining_members,
             resumption: self.refresh_resumption(cx),
+            must_resume: self.must_resume(&view, cx.locks),
         }
     }
 

@@ -47,7 +47,7 @@ impl Forming {
     pub(super) fn are_all_back(&self, view: &View<'_>, locks: &Locks) -> bool {
         let is_accounted_for = |id: &MemberId| view.roster.is_live(*id) || locks.counts_as_exited(*id);
         locks.term().is_some_and(|term| !locks.can_decide() && term.voters.iter().all(is_accounted_for))
-            && !view.config.locks.is_bootstrap_manual
+            && !locks.is_bootstrap_manual()
             && view.join.has_all_it_can_store
             && (count_deployed(view) == Some(view.config.deployment_size)
                 || view.config.locks.experiment_disables(LockRule::NoRoom) && self.census(view).is_complete())

@@ -335,7 +335,7 @@ options! {
         /// With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
         /// an operator does, which rules out a split brain (docs/production/quorum.md#bootstrap-manually). With
         /// `storage` that is needed only once: after a restart of all members, locks resume when the directories of
-        /// the last voters are back. Set the same on all members.
+        /// the last voters are back. A member without the option follows the members that have it.
         pub bootstrap: Bootstrap = Bootstrap::Auto => "locks.bootstrap",
         /// With `false`, this member uses locks but becomes a voter only while no other member can
         /// (docs/production/quorum.md#members-that-do-not-vote). Use it for scripts and short-lived machines.

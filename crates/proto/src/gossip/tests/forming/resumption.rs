@@ -6,16 +6,16 @@ use super::*;
 use crate::shared::saved_rows::Write;
 use crate::shared::wire::{Directories, LAST_VOTERS_MAX, LastVoter, kind_name};
 
-const SEEDS: [usize; 3] = [0, 1, 2];
+pub(super) const SEEDS: [usize; 3] = [0, 1, 2];
 
-fn manual() -> Config {
+pub(super) fn manual() -> Config {
     let mut manual = config();
     manual.locks.is_bootstrap_manual = true;
     manual
 }
 
 impl World {
-    fn boot_manual(&mut self, hosts: &[usize]) {
+    pub(super) fn boot_manual(&mut self, hosts: &[usize]) {
         hosts.iter().for_each(|host| self.boot_with(*host, manual(), self.seeds(&SEEDS)));
     }
 
@@ -23,7 +23,7 @@ impl World {
         self.hosts[host].gossip.locks_state().is_some_and(|state| state.can_decide)
     }
 
-    fn advice(&self, host: usize) -> String {
+    pub(super) fn advice(&self, host: usize) -> String {
         self.hosts[host].gossip.describe_missing_quorum().unwrap()
     }
 
@@ -37,7 +37,7 @@ impl World {
 }
 
 /// Three voters with storage that an operator has bootstrapped, and two hosts that are down.
-fn bootstrapped_with(config: &Config) -> World {
+pub(super) fn bootstrapped_with(config: &Config) -> World {
     let mut world = hosts(5, true);
     world.hosts.iter_mut().for_each(|host| host.ahead_ms = MONTH_MS);
     SEEDS.iter().for_each(|host| world.boot_with(*host, config.clone(), world.seeds(&SEEDS)));
@@ -48,7 +48,7 @@ fn bootstrapped_with(config: &Config) -> World {
     world
 }
 
-fn bootstrapped() -> World {
+pub(super) fn bootstrapped() -> World {
     bootstrapped_with(&manual())
 }
 
@@ -167,7 +167,8 @@ fn a_copy_of_a_directory_does_not_count() {
     for _ in 0..2 {
         world.boot_manual(&[0, 1, 3]);
         assert!(!world.locks(3, secs(12)));
-        assert!(world.advice(3).ends_with("`hearsay force-leave m2`"), "{}", world.advice(3));
+        let advice = world.advice(3);
+        assert!(advice.contains("a copy of a directory") && advice.ends_with("force-leave m2`"), "{advice}");
     }
 }
 
@@ -223,7 +224,7 @@ fn a_resumed_group_waits_for_the_lease_of_a_holder_that_has_outlived_all_voters(
     assert!(!world.hosts[3].gossip.holds_lock(world.now_of(3), held));
 }
 
-/// Like a member of the previous release, it reports its directory only among weaker evidence, in SAVED_TERM.
+/// It reports its directory only among weaker evidence, in SAVED_TERM.
 #[test]
 fn a_member_with_automatic_bootstrap_proves_nothing_and_starts_nothing() {
     let mut world = bootstrapped();

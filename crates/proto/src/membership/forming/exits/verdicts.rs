@@ -6,6 +6,7 @@ use hearsay_locks::Locks;
 use hearsay_locks::types::{LockRule, Presence};
 
 use super::{ExitAction, ExitContext, ExitDetector, Verdict};
+use crate::membership::forming::resumption::report_bootstrap_mode;
 use crate::membership::forming::{Action, Context, Forming, View};
 use crate::shared::member::{Incarnation, MemberId};
 
@@ -23,6 +24,7 @@ impl Forming {
             self.saved_term.share_again();
         }
         self.last_voters.record_news();
+        report_bootstrap_mode(cx, id);
         self.with_exits(cx, |exits, cx| exits.handle_member(id, cx.roster));
     }
 

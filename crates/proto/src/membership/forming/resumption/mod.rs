@@ -14,6 +14,7 @@ use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::shared::wire::{Directories, LAST_VOTERS_MAX, LastVoter};
 use crate::time::Mono;
+pub(super) use steps::{report_bootstrap_mode, uses_directories};
 
 /// The voters of the newest known term and of the proposals for later ones, and the members that have their directories.
 #[derive(Default)]
@@ -156,6 +157,15 @@ impl LastVoters {
     fn are_all_back(&self, roster: &Roster) -> bool {
         (1..LAST_VOTERS_MAX).contains(&self.voters.len())
             && self.voters.values().all(|entry| !entry.is_missing(roster))
+    }
+
+    /// Whether a directory is missing, or has returned and will resume the group.
+    fn can_hide_group(&self, roster: &Roster) -> bool {
+        let has_storage = |id| roster.profile(id).is_some_and(|holder| holder.has_storage());
+        let mut awaited = self.voters.values().filter(|entry| !entry.is_given_up);
+        let will_resume =
+            self.are_all_back(roster) && awaited.any(|entry| entry.holder.is_some_and(has_storage));
+        will_resume || self.voters.values().any(|entry| entry.is_missing(roster))
     }
 
     /// What the locks need to start the next group on this member. The group must begin in one of the directories,

@@ -7,9 +7,9 @@ use hearsay_base::Backoff;
 use hearsay_locks::types::LockRule;
 use hearsay_locks::{Locks, Resumption};
 
-use super::Report;
+use super::{LastVoters, Report};
 use crate::membership::forming::{Action, Context, Forming, View};
-use crate::shared::member::MemberId;
+use crate::shared::member::{BOOTSTRAPS_MANUALLY, MemberId};
 use crate::shared::output::SeedCheck;
 use crate::shared::wire::{Directories, Message};
 use crate::time::Mono;
@@ -18,17 +18,36 @@ use crate::time::Mono;
 const POLL_INTERVAL: Backoff = Backoff::with_doublings(Duration::from_millis(250), 5);
 /// Number of random peers that each poll asks.
 const POLL_FANOUT: usize = 3;
+/// After this many polls without news, a restart is probably no longer in progress.
+const SETTLED_POLLS: u32 = 3;
 
-/// A member with automatic bootstrap takes no part, because it may have started a group on weaker evidence.
+/// Whether this member takes part in the wait for directories. Without the option, it must know of one (`L34`).
+pub(in crate::membership::forming) fn uses_directories(view: &View<'_>, locks: &Locks) -> bool {
+    view.config.locks.is_bootstrap_manual || locks.knows_manual_directory()
+}
+
 fn needs_directories(view: &View<'_>, locks: &Locks) -> bool {
-    view.config.locks.is_bootstrap_manual && locks.lacks_group()
+    uses_directories(view, locks) && locks.lacks_group()
+}
+
+/// Tells the locks whether the peer `id` has manual bootstrap.
+pub(in crate::membership::forming) fn report_bootstrap_mode(cx: &mut Context<'_>, id: MemberId) {
+    let roster = cx.view.roster;
+    let Some(peer) = roster.profile(id).filter(|_| id != roster.my_id()) else { return };
+    if peer.revision & BOOTSTRAPS_MANUALLY != 0 {
+        cx.locks.record_manual_peer(id);
+        if peer.has_storage() && roster.is_live(id) {
+            cx.locks.record_manual_directory();
+        }
+    }
 }
 
 impl Forming {
     /// Whether this member knows the last voters of a cluster in which some member has a directory.
     fn knows_last_voters(&self, locks: &Locks) -> bool {
         let knows_term = locks.term().is_some() || self.saved_term.newest().is_some();
-        locks.has_storage() && knows_term || !self.last_voters.voters.is_empty()
+        let knows_directory = locks.has_storage() || locks.knows_manual_directory();
+        knows_directory && knows_term || !self.last_voters.voters.is_empty()
     }
 
     /// Adds this member's own terms and directory to the table.
@@ -40,6 +59,10 @@ impl Forming {
         let saved_terms = saved.iter().filter_map(|instance| instance.terms.as_ref());
         for terms in saved_terms.chain(&own).chain(self.saved_term.newest()) {
             self.last_voters.add_terms(terms);
+        }
+        // A process with automatic bootstrap may have started a group that it had not saved yet.
+        if !cx.view.config.locks.is_bootstrap_manual {
+            return;
         }
         let me = cx.view.roster.my_id();
         // Early releases saved a vote without its terms, so it may hide a later one.
@@ -63,6 +86,19 @@ impl Forming {
         needs_directories(view, locks) && self.last_voters.are_all_back(view.roster)
     }
 
+    /// Whether an operator's bootstrap could create a group beside that of the last voters, or beside the one that
+    /// their directories resume (`L34`).
+    pub fn must_resume(&self, view: &View<'_>, locks: &Locks) -> bool {
+        needs_directories(view, locks)
+            && !view.config.locks.experiment_disables(LockRule::MustResume)
+            && self.last_voters.can_hide_group(view.roster)
+    }
+
+    /// Whether no member has arrived and no directory has returned for about two seconds.
+    pub fn have_directories_settled(&self) -> bool {
+        self.last_voters.quiet_polls >= SETTLED_POLLS
+    }
+
     /// Updates the table with this member's own terms. Returns the [`Resumption`], if this member may start the next
     /// group without an operator.
     pub(in crate::membership::forming) fn refresh_resumption(
@@ -78,7 +114,7 @@ impl Forming {
 
     /// Records that an operator has given up the process `id`, unless this member still reaches it.
     pub(in crate::membership::forming) fn give_up_last_voter(&mut self, cx: &Context<'_>, id: MemberId) {
-        if cx.view.config.locks.is_bootstrap_manual && !cx.view.roster.is_live(id) {
+        if uses_directories(&cx.view, cx.locks) && !cx.view.roster.is_live(id) {
             self.refresh_last_voters(cx);
             self.last_voters.give_up(id);
             self.saved_term.record_exits(&[id]);
@@ -129,8 +165,17 @@ impl Forming {
         }
     }
 
+    /// Passes manual bootstrap to a member that is about to learn the term, and may never meet its voters (`L34`).
+    pub(in crate::membership::forming) fn introduce_directories(&self, cx: &mut Context<'_>, to: MemberId) {
+        if cx.locks.knows_manual_directory() && cx.locks.term().is_some() && !cx.locks.can_decide() {
+            let report = Box::new(LastVoters::default().report(Report::Reply));
+            cx.actions.push(Action::Send { to, message: Message::Directories(report) });
+        }
+    }
+
     pub fn handle_directories(&mut self, cx: &mut Context<'_>, from: MemberId, report: &Directories) {
-        if !cx.view.config.locks.is_bootstrap_manual || !cx.locks.lacks_group_at(cx.at()) {
+        cx.locks.record_manual_directory();
+        if !uses_directories(&cx.view, cx.locks) || !cx.locks.lacks_group_at(cx.at()) {
             return;
         }
         self.last_voters.merge(from, report, cx.view.roster);
