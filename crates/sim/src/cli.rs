@@ -78,7 +78,7 @@ pub enum Command {
         /// Draws only this kind of history
         #[arg(long)]
         only: Option<LockHistories>,
-        /// All members have storage and manual bootstrap, and nothing excuses a second group
+        /// The servers have storage and manual bootstrap, and nothing excuses a second group
         ///
         /// Works without --only, and with --only maintenance.
         #[arg(long)]
@@ -86,7 +86,7 @@ pub enum Command {
     },
     /// Randomized test of state.update, checked for linearizability
     Atomic {
-        /// All members have storage and manual bootstrap, and nothing excuses a second group
+        /// The servers have storage and manual bootstrap, and nothing excuses a second group
         #[arg(long)]
         manual: bool,
     },

@@ -34,6 +34,8 @@ pub struct Groups {
     stops: Stops,
     /// The groups whose founders knew of another group's running voters. No fault excuses those.
     informed: BTreeSet<u64>,
+    /// The hosts whose members have been voters.
+    pub voter_hosts: BTreeSet<usize>,
 }
 
 impl Groups {
@@ -56,6 +58,8 @@ impl Groups {
     /// Records a term that the member of `host` has begun.
     pub fn record_term(&mut self, world: &World, at: Mono, host: usize, term: &Term) {
         self.founded_at.entry(term.group).or_insert(at);
+        let voters = world.members().filter(|(_, gossip)| term.voters.contains(&gossip.id()));
+        self.voter_hosts.extend(voters.map(|(host, _)| host));
         if term.number == 1 && self.knew_running_voters(world, host, term.group) {
             self.informed.insert(term.group);
         }
@@ -174,6 +178,10 @@ fn saved_votes(world: &World, host: usize) -> impl Iterator<Item = &SavedVote> {
         Write::Vote { saved, .. } => Some(&**saved),
         _ => None,
     })
+}
+
+pub fn has_saved_term(world: &World, host: usize) -> bool {
+    saved_votes(world, host).any(|vote| vote.terms.is_some())
 }
 
 fn running_voters(world: &World, term: &Term) -> usize {

@@ -10,10 +10,12 @@ pub mod meetings;
 pub mod merges;
 pub mod messages;
 mod operator;
+mod remedy;
 mod rules;
 pub mod starts;
 mod stops;
 pub mod swarm;
+mod visitors;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use hearsay_proto::gossip::{RecoveryCall, RecoveryStatus};
 use hearsay_proto::time::Mono;
 
+use super::groups::has_saved_term;
 use crate::world::World;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -14,6 +15,16 @@ pub fn permit_bootstrap(world: &mut World, host: usize) {
     if world.config.locks.is_bootstrap_manual {
         world.command(host, |gossip, now| gossip.permit_bootstrap(now, TIMEOUT));
     }
+}
+
+/// Repeats the command of [`permit_bootstrap`], and returns whether it did. It skips a member whose directory has no
+/// term, because the manual says that the command creates a second group on new members.
+pub fn repeat_bootstrap(world: &mut World, host: usize) -> bool {
+    let is_repeated = has_saved_term(world, host);
+    if is_repeated {
+        permit_bootstrap(world, host);
+    }
+    is_repeated
 }
 
 /// Runs `hearsay recover` on one host.

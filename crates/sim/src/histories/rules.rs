@@ -50,9 +50,10 @@ impl Rule for LockRule {
             LockRule::ExpireFirst => &["held after a pause"],
             LockRule::FirstHand | LockRule::AddressWait => &["counts as exited"],
             LockRule::CallSeeds | LockRule::AwaitCalls | LockRule::SilentSeeds => &["beside group"],
-            LockRule::PortsProveNothing | LockRule::AddressesProveNothing => {
-                &["beside group", "held twice", "got token"]
-            }
+            LockRule::PortsProveNothing
+            | LockRule::AddressesProveNothing
+            | LockRule::ManualPeers
+            | LockRule::MustResume => &["beside group", "held twice", "got token"],
             LockRule::SavedVoters => NOT_LINEARIZABLE,
             _ => &["held twice", "two terms", "got token"],
         }

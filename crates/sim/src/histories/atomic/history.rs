@@ -6,6 +6,7 @@ use std::time::Duration;
 use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 use hearsay_proto::gossip::UpdateRule;
+use hearsay_proto::rng::Rng;
 use hearsay_proto::time::Mono;
 
 use super::RunOptions;
@@ -13,7 +14,9 @@ use super::restarts::SAVED_WITHIN;
 use super::users::{KEYS, Kind, Step, Users};
 use crate::histories::Figures;
 use crate::histories::limits::reports_high_latency;
-use crate::histories::operator::permit_bootstrap;
+use crate::histories::operator::{Operator, permit_bootstrap, repeat_bootstrap};
+use crate::histories::remedy::Remedy;
+use crate::histories::visitors;
 use crate::network::Loss;
 
 /// Wall clocks differ by up to this many milliseconds, just within the 10 s that members accept.
@@ -24,6 +27,8 @@ const REPLACED_WITHIN: Duration = Duration::from_secs(25);
 
 struct History {
     users: Users,
+    /// The servers. With manual bootstrap, the other hosts are visitors without that option.
+    seeds: Vec<usize>,
     /// The longest time between two calls, in milliseconds.
     gap_ms: usize,
     /// When a network fault or a pause was last in effect.
@@ -42,9 +47,12 @@ pub fn run(seed: u64, RunOptions { without, trace, is_manual }: RunOptions) -> (
     config.detector.patience = Duration::from_millis([4_000, 4_000, 2_000, 500, 100][(seed % 5) as usize]);
     // The wait after an absence would hide a stale voter.
     config.locks.without = (without == Some(UpdateRule::CaughtUp)).then_some(LockRule::SavedVoters);
-    let mut users = Users::new(seed, members, 0, config);
+    let hosts = members + if is_manual { visitors::draw_count(&mut Rng::from_number(!seed)) } else { 0 };
+    let mut users = Users::new(seed, hosts, 0, config);
     if is_manual {
         users.world.add_disks(Duration::from_millis(5));
+        (members..hosts).for_each(|host| _ = visitors::make_visitor(&mut users.world, host, &mut users.rng));
+        users.figures.count("members without the option", hosts - members);
     }
     let seeds = Vec::from_iter(0..members);
     seeds.iter().for_each(|host| users.world.start(*host, &seeds));
@@ -54,13 +62,14 @@ pub fn run(seed: u64, RunOptions { without, trace, is_manual }: RunOptions) -> (
         users.world.network.draw_regions(seed);
     }
     let gap_ms = [100, 500, 2_000][users.rng.below(3)];
-    let mut history = History { users, gap_ms, disrupted_at: None, has_exit_beside_fault: false };
+    let mut history = History { users, seeds, gap_ms, disrupted_at: None, has_exit_beside_fault: false };
     (0..members).for_each(|host| history.set_clock(host));
     if is_manual {
         history.bootstrap();
     }
     history.load(Duration::from_secs(10), None);
     for _ in 0..FAULTS {
+        history.start_visitors(0.4);
         history.fault();
         if is_manual && history.users.rng.chance(0.25) {
             history.restart_most();
@@ -229,8 +238,7 @@ impl History {
         }
         self.load_between(0, 3_000);
         self.set_clock(host);
-        let seeds: Vec<usize> = (0..self.hosts()).collect();
-        self.users.world.start(host, &seeds);
+        self.users.world.start(host, &self.seeds);
         self.load_between(500, 4_000);
     }
 
@@ -241,9 +249,8 @@ impl History {
             self.users.run_for(SAVED_WITHIN);
         }
         self.users.run_for(SAVED_WITHIN);
-        let (all, is_power_failure) = (self.hosts(), self.users.rng.chance(0.3));
-        let count = all - self.users.rng.below(all.div_ceil(2));
-        let hosts = self.users.rng.distinct(count, all);
+        let is_power_failure = self.users.rng.chance(0.3);
+        let hosts = visitors::draw_restarting(self.seeds.len(), &mut self.users.rng);
         self.users.note(|| format!("{hosts:?} exit; power failure: {is_power_failure}"));
         self.users.figures.count("restarts of most members", 1);
         for &host in &hosts {
@@ -254,10 +261,25 @@ impl History {
             self.users.note(|| format!("{hosts:?} are partitioned"));
             self.users.world.network.partition(|host| u32::from(hosts.contains(&host)));
         }
-        let seeds = Vec::from_iter(0..all);
-        hosts.iter().for_each(|host| self.users.world.start(*host, &seeds));
+        hosts.iter().for_each(|host| self.users.world.start(*host, &self.seeds));
+        self.start_visitors(0.4);
+        self.load_between(0, 8_000);
+        if self.users.rng.chance(0.5) && repeat_bootstrap(&mut self.users.world, hosts[0]) {
+            self.users.figures.count("repeated bootstrap commands", 1);
+            self.users.call(hosts[0], 0, Kind::Change);
+        }
         self.load_between(10_000, 25_000);
         self.heal();
+    }
+
+    /// Starts each visitor that is down, with this probability.
+    fn start_visitors(&mut self, chance: f64) {
+        for host in self.seeds.len()..self.hosts() {
+            if !self.users.world.is_up(host) && self.users.rng.chance(chance) {
+                self.users.note(|| format!("the visitor {host} starts"));
+                self.users.world.start(host, &self.seeds);
+            }
+        }
     }
 
     fn replace_all(&mut self) {
@@ -288,14 +310,39 @@ impl History {
         calls.filter(|call| !self.users.resolved_at.contains_key(call)).map(|(host, _)| host).collect()
     }
 
+    /// Runs the command that a random one of the `failed` hosts names. Each of them must report an error.
+    fn follow_remedy(&mut self, failed: &[usize]) {
+        let remedy_of = |host: &usize| Some((*host, Remedy::of(&self.users.world, *host)?));
+        let Some(mut remedies) = failed.iter().map(remedy_of).collect::<Option<Vec<_>>>() else {
+            self.users
+                .failure
+                .get_or_insert_with(|| format!("silent failure on one of the hosts {failed:?}"));
+            return;
+        };
+        let (host, remedy) = remedies.swap_remove(self.users.rng.below(remedies.len()));
+        self.users.note(|| format!("an operator runs {remedy:?} on {host}"));
+        self.users.figures.count(remedy.figure(), 1);
+        if let Some(mut operator) = remedy.run(&mut self.users.world, host) {
+            while operator.step(&mut self.users.world).is_none() && self.users.failure.is_none() {
+                self.users.run_for(Operator::INTERVAL);
+            }
+        }
+    }
+
     /// Ends all faults. Every member must then update every key, unless it reports a quorum that was lost as
-    /// "Deployments during a failure" in `docs/production/quorum.md` describes. With `storage`, it must resume.
+    /// "Deployments during a failure" in `docs/production/quorum.md` describes. With manual bootstrap, it must
+    /// resume. Only if a visitor has voted may that need an operator.
     fn finish(mut self) -> (Figures, Option<String>) {
         self.heal();
+        self.start_visitors(1.0);
         let mut failed = self.update_everywhere();
         if !failed.is_empty() && failed.iter().all(|host| reports_high_latency(&self.users.world, *host)) {
             self.users.figures.count("excused by high-latency", 1);
             self.users.world.network.limit_to_supported_distance();
+            failed = self.update_everywhere();
+        }
+        if !failed.is_empty() && self.users.groups.voter_hosts.iter().any(|host| !self.seeds.contains(host)) {
+            self.follow_remedy(&failed);
             failed = self.update_everywhere();
         }
         let Users { world, mut figures, failure, .. } = self.users;

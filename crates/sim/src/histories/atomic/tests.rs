@@ -40,7 +40,7 @@ fn updates_are_linearizable_under_random_faults() {
 }
 
 #[test]
-fn with_manual_bootstrap_updates_are_linearizable_and_need_no_operator() {
+fn with_manual_bootstrap_updates_are_linearizable_and_resume() {
     let summary = run_many(
         crate::sweep_sample(0..8, 0..300),
         1,

@@ -64,6 +64,10 @@ pub struct Cluster {
     pub killed: Option<Mono>,
     /// The seeds of all processes that start; `None` for all other hosts.
     pub seeds: Option<Vec<usize>>,
+    /// How many hosts, from the first, have the options of the [`World`]. The others are visitors.
+    pub servers: usize,
+    /// The visitors that decline to vote, as `hearsay lock` does.
+    pub jobs: BTreeSet<usize>,
     /// Whether some members start without a seed in common.
     pub has_disjoint_seeds: bool,
     /// Whether partitions are made by firewalls that reject packets instead of dropping them.
@@ -127,6 +131,8 @@ impl Cluster {
             has_lost_disk: false,
             killed: None,
             seeds: None,
+            servers: hosts,
+            jobs: BTreeSet::new(),
             has_disjoint_seeds: false,
             rejects: false,
             zones: 0,
@@ -165,7 +171,7 @@ impl Cluster {
     }
 
     pub fn start(&mut self, host: usize) {
-        if let Some(latency) = self.disks.filter(|_| self.forgets > 0.0)
+        if let Some(latency) = self.disks.filter(|_| self.forgets > 0.0 && host < self.servers)
             && self.rng.chance(self.forgets)
         {
             self.note(|| format!("{host} loses its disk"));

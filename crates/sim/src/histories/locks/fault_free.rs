@@ -111,6 +111,11 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) -> Outages {
     let mut left = Vec::new();
     for _ in 0..1 + usize::from(living.len() > 3 && rng.chance(0.3)) {
         let leaver = c.coordinator().filter(|_| rng.chance(0.7)).unwrap_or_else(|| any(c));
+        // Jobs lose their locks when the last server stops (`L34`).
+        let is_successor = |host: &usize| *host != leaver && !left.contains(host) && !c.jobs.contains(host);
+        if leaver < c.servers && !living.iter().any(is_successor) {
+            break;
+        }
         c.leave(leaver);
         left.push(leaver);
         c.run_for(between(rng, 0, 3_000));

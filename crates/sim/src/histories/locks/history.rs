@@ -8,9 +8,10 @@ use hearsay_locks::types::{LockRule, Presence, Term};
 use hearsay_proto::Config;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::rng::Rng;
+use hearsay_proto::time::Mono;
 
 use super::cluster::{Cluster, between};
-use super::fault_free;
+use super::{fault_free, manual};
 use crate::Loss;
 use crate::histories::Figures;
 use crate::histories::limits::{reports_incomplete_state, reports_no_locks};
@@ -27,8 +28,8 @@ pub struct RunOptions {
     /// Prints each step.
     pub trace: bool,
     pub kind: Kind,
-    /// All members have `storage` and `locks.bootstrap: 'manual'`, and an operator bootstraps once. Only
-    /// [`Kind::Random`] and [`Kind::Maintenance`] support it.
+    /// The servers have `storage` and `locks.bootstrap: 'manual'`, and an operator bootstraps them. Only
+    /// [`Kind::Random`] and [`Kind::Maintenance`] support it, and the first adds members without the option.
     pub is_manual: bool,
 }
 
@@ -407,8 +408,13 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     let swaps = hosts >= 6 && rng.chance(0.3);
     let faults = 5 + rng.below(20);
     c.hold_for = Some(hold_for);
+    if options.is_manual {
+        manual::add_visitors(&mut c, &mut rng);
+    }
     for host in 0..if swaps && !options.is_manual { 3 } else { hosts } {
-        c.start(host);
+        if host < c.servers || rng.chance(0.5) {
+            c.start(host);
+        }
         c.run_for(Duration::from_millis(rng.below(500) as u64));
     }
     c.bootstrap_manually();
@@ -439,7 +445,12 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
         if c.has_failed() {
             break;
         }
-        if drifts {
+        if options.is_manual && rng.chance(0.2) {
+            manual::repeat_command(&mut c);
+        }
+        if options.is_manual && rng.chance(0.1) {
+            manual::restart_servers(&mut c)
+        } else if drifts {
             drift(&mut c)
         } else {
             happen(&mut c)
@@ -459,7 +470,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
 }
 
 /// Ends all faults. Then each living member must soon get a lock for a key of its own, unless too many voters
-/// were lost without a proof. With manual bootstrap, all hosts return, and only a lost disk excuses a wait.
+/// were lost without a proof. With manual bootstrap, all hosts return, and an operator ends any wait.
 /// Returns the time until all had a lock.
 pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
     heal(c);
@@ -481,8 +492,29 @@ pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
             waits.insert((host, request));
         }
     }
-    let mut last = healed;
-    while !waits.is_empty() && c.world.now < healed + AGAIN_WITHIN && !c.has_failed() {
+    let last = await_grants(c, &mut waits, from);
+    if waits.is_empty() {
+        return Some(last.since(healed));
+    }
+    let failure = if is_manual {
+        manual::follow_remedy(c, &mut waits).err()
+    } else {
+        (!has_lost_voters(c, &waits)).then(|| "no lock within 90 s".to_owned())
+    };
+    if let Some(failure) = failure {
+        let known = Vec::from_iter(c.world.members().filter_map(|(_, gossip)| gossip.locks_term()));
+        let failure = format!("{failure} for {waits:?}; terms {known:?}; {}", c.states());
+        c.check.borrow_mut().failure.get_or_insert(failure);
+    }
+    None
+}
+
+/// Waits up to [`AGAIN_WITHIN`] for the requests in `waits`, each of which is a host and a number, and removes those
+/// that have finished. `from` is the number of earlier grants. Returns the time of the last grant.
+pub(super) fn await_grants(c: &mut Cluster, waits: &mut BTreeSet<(usize, u64)>, from: usize) -> Mono {
+    let began = c.world.now;
+    let mut last = began;
+    while !waits.is_empty() && c.world.now < began + AGAIN_WITHIN && !c.has_failed() {
         c.run_for(Duration::from_millis(250));
         for (at, host, request) in &c.check.borrow().granted[from..] {
             if waits.remove(&(*host, *request)) {
@@ -491,20 +523,7 @@ pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
         }
         waits.retain(|(host, request)| c.check.borrow().requests.contains_key(&(*host, *request)));
     }
-    if waits.is_empty() {
-        return Some(last.since(healed));
-    }
-    let is_excused = if is_manual {
-        c.has_lost_disk && waits.iter().all(|(host, _)| reports_no_locks(&c.world, *host))
-    } else {
-        has_lost_voters(c, &waits)
-    };
-    if !is_excused {
-        let known = Vec::from_iter(c.world.members().filter_map(|(_, gossip)| gossip.locks_term()));
-        let failure = format!("no lock for {waits:?} within 90 s; terms {known:?}; {}", c.states());
-        c.check.borrow_mut().failure.get_or_insert(failure);
-    }
-    None
+    last
 }
 
 /// Whether too few voters or seeds are running for the requests in `waits`, each of which is a host and a number.

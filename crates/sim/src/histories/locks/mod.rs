@@ -8,6 +8,7 @@ mod exits;
 mod fault_free;
 mod founding;
 mod history;
+mod manual;
 mod seeds;
 mod terms;
 #[cfg(test)]

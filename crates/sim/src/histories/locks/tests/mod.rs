@@ -30,6 +30,14 @@ fn with_manual_bootstrap_locks_stay_exclusive_and_resume_once_all_directories_ar
     assert_eq!(run_many(crate::sweep_sample(0..12, 0..300), 1, &options).failures, []);
 }
 
+#[test]
+fn with_manual_bootstrap_a_visitor_or_a_repeated_command_splits_the_locks_without_their_rules() {
+    for rule in [LockRule::ManualPeers, LockRule::MustResume] {
+        let options = RunOptions { is_manual: true, without: Some(rule), ..RunOptions::default() };
+        assert_eq!(run_many(0..300, 1, &options).failed, 1, "{rule:?}");
+    }
+}
+
 /// The voters return at new addresses, so only their directories show that they have exited (`L33`).
 #[test]
 fn a_resumed_group_grants_locks_although_a_member_reports_the_previous_term() {
