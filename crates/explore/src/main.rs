@@ -12,8 +12,9 @@ const USAGE: &str =
                        [--seeds N] [--copy SECONDS] [--storage] [--recovery] [--without RULE] [--threads N]
        hearsay-explore forming [--hosts 3] [--seeds N] [--form addresses|name|virtual-ip|unequal] [--storage]
                        [--keep-names] [--expect 1] [--idle] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
-                       [--kinds kill,leave,power-off,pause,partition,start,new-key,misroute,heal] [--without RULE]
-                       [--fixed-size] [--manual] [--run KIND:HOST+HOST:SECONDS,...]
+                       [--kinds kill,leave,power-off,pause,partition,start,new-key,misroute,bootstrap,heal]
+                       [--without RULE] [--fixed-size] [--manual] [--visitor job|votes,storage,late]
+                       [--run KIND:HOST+HOST:SECONDS,...]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
 const MACHINES_MAX: usize = 16;
@@ -89,6 +90,21 @@ fn parse_delays(text: &str) -> Result<Vec<Duration>, String> {
     Ok(delays)
 }
 
+/// Parses the traits of a visitor, which are separated by commas. A `job` has none of them.
+fn parse_visitor(text: &str) -> Result<forming::Visitor, String> {
+    let mut visitor = forming::Visitor::default();
+    for name in text.split(',') {
+        match name {
+            "job" => {}
+            "votes" => visitor.votes = true,
+            "storage" => visitor.has_storage = true,
+            "late" => visitor.joins_late = true,
+            _ => return Err(format!("--visitor takes job, votes, storage and late, not '{name}'")),
+        }
+    }
+    Ok(visitor)
+}
+
 /// Returns the bounds, and the steps of `--run`.
 fn parse_forming(
     mut args: impl Iterator<Item = String>,
@@ -108,6 +124,7 @@ fn parse_forming(
             "--expect" => deployment.expect = number(value()?, HOSTS_MAX)?,
             "--storage" => deployment.has_storage = true,
             "--manual" => (deployment.is_manual, deployment.has_storage) = (true, true),
+            "--visitor" => deployment.visitor = Some(parse_visitor(&value()?)?),
             "--fixed-size" => deployment.states_size = true,
             "--keep-names" => deployment.keeps_names = true,
             "--without" => deployment.without = Some(named(&LockRule::ALL, &value()?)?),
@@ -125,6 +142,11 @@ fn parse_forming(
     }
     if deployment.seeds > Some(deployment.hosts) || deployment.expect > deployment.hosts {
         return Err("--seeds and --expect must be from 1 to --hosts".to_owned());
+    }
+    if deployment.visitor.is_some()
+        && (!deployment.is_manual || deployment.hosts < 2 || deployment.seeds.is_some())
+    {
+        return Err("--visitor needs --manual and at least two hosts, and excludes --seeds".to_owned());
     }
     if steps.len() > STEPS_MAX || steps.iter().flat_map(|step| &step.hosts).any(|at| *at >= deployment.hosts)
     {

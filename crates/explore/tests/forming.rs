@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use hearsay_explore::forming::Fault::{
-    self, Heal, Kill, Leave, Misroute, NewKey, Partition, Pause, PowerOff, Start, Wipe,
+    self, Bootstrap, Heal, Kill, Leave, Misroute, NewKey, Partition, Pause, PowerOff, Start, Wipe,
 };
 use hearsay_explore::forming::SeedForm::{self, Addresses, Name, Unequal, VirtualIp};
-use hearsay_explore::forming::{Bounds, Deployment, Outcome, Step};
+use hearsay_explore::forming::{Bounds, Deployment, Outcome, Step, Visitor};
 use hearsay_locks::types::LockRule;
 
 fn three(form: SeedForm) -> Deployment {
@@ -255,6 +255,39 @@ fn with_manual_bootstrap_no_fault_causes_a_second_group_or_needs_an_operator() {
     for deployment in [two_hosts(), three(Addresses)] {
         assert_needs_no_exception(&bounds(manual(deployment), 2, &kinds, &[2, 32]), 900);
     }
+}
+
+/// Two servers and a visitor.
+fn visited(visitor: Visitor) -> Deployment {
+    Deployment { visitor: Some(visitor), ..manual(three(Addresses)) }
+}
+
+/// Set `HEARSAY_FULL_SWEEP` to search every pair of faults.
+#[test]
+fn with_manual_bootstrap_no_visitor_causes_a_second_group_and_no_job_needs_an_operator() {
+    let faults = if std::env::var_os("HEARSAY_FULL_SWEEP").is_some() { 2 } else { 1 };
+    let kinds = [Kill, Leave, PowerOff, Pause, Partition, Start, Bootstrap, Heal];
+    for traits in 0..8 {
+        let visitor =
+            Visitor { votes: traits & 1 != 0, has_storage: traits & 2 != 0, joins_late: traits & 4 != 0 };
+        let outcome = assert_holds(&bounds(visited(visitor), faults, &kinds, &[2, 32]), 30);
+        println!("{visitor:?}: {} runs, {} need an operator", outcome.runs, outcome.documented_outages);
+        assert_eq!(outcome.documented_splits, 0);
+        assert!(visitor.votes || outcome.documented_outages == 0);
+    }
+}
+
+#[test]
+fn the_search_finds_a_second_group_if_a_job_keeps_automatic_bootstrap() {
+    let steps: [(Fault, &[usize], u64); 3] = [(Kill, &[0, 1], 1), (Partition, &[2], 0), (Start, &[0, 1], 32)];
+    assert_run_needs(LockRule::ManualPeers, visited(Visitor::default()), &steps);
+}
+
+#[test]
+fn the_search_finds_a_second_group_if_the_command_overrides_a_missing_directory() {
+    let steps: [(Fault, &[usize], u64); 4] =
+        [(Kill, &[1, 2], 9), (Partition, &[1, 2], 0), (Start, &[1, 2], 9), (Bootstrap, &[1], 32)];
+    assert_run_needs(LockRule::MustResume, manual(three(Addresses)), &steps);
 }
 
 /// The last voter that the directory of host 0 names chooses a successor on host 2, and leaves. Host 2 is partitioned.

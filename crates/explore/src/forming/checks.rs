@@ -288,7 +288,7 @@ impl Cluster {
         if self.checks.violated.is_some() || has_recovered(self) {
             return;
         }
-        if self.is_documented_outage() {
+        if self.is_documented_outage() || self.awaits_visitor() {
             self.checks.has_documented_outage = true;
             return;
         }
@@ -315,6 +315,19 @@ impl Cluster {
             && self.deployment.form != SeedForm::Name
             && self.processes().count() == self.hosts.len();
         !self.deployment.has_storage && !are_all_back && self.processes().any(is_lost)
+    }
+
+    /// Whether locks wait for a visitor that has voted and exited. No directory stands in for it, so the manual leaves
+    /// that to an operator. Every process must report the wait.
+    fn awaits_visitor(&self) -> bool {
+        let votes = self.deployment.visitor.is_some_and(|visitor| visitor.votes);
+        let has_restarted = self.hosts[self.deployment.servers()..].iter().any(|host| host.ids.len() > 1);
+        let reports = |process: &Process| {
+            process.awaits_earlier_voter()
+                || process.blocks_updates()
+                || process.term().is_some_and(|term| !self.has_running_quorum(term))
+        };
+        votes && has_restarted && self.processes().all(|(_, process)| reports(process))
     }
 
     /// The manual's quorum: a majority of the voters, or exactly half including the coordinator.

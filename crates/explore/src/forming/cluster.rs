@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use hearsay_proto::Seed;
 use hearsay_proto::member::{
-    Generation, HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_STORAGE, MemberId, Profile, Tags,
+    BOOTSTRAPS_MANUALLY, DECLINES_TO_VOTE, Generation, HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_STORAGE,
+    MemberId, Profile, Tags,
 };
 use hearsay_proto::time::{Mono, Now, Wall};
-use hearsay_proto::{Config, Seed};
 
 use super::checks::Checks;
 use super::deployment::{Deployment, SeedForm, VIRTUAL_IP};
@@ -44,12 +45,14 @@ pub enum Fault {
     Misroute,
     /// Hosts without a process get empty disks. No search includes it, because the updates on them are lost.
     Wipe,
+    /// An operator repeats `hearsay bootstrap-locks` on servers with manual bootstrap.
+    Bootstrap,
     /// All partitions heal, and all paused processes resume.
     Heal,
 }
 
 impl Fault {
-    pub const ALL: [(Fault, &str); 10] = [
+    pub const ALL: [(Fault, &str); 11] = [
         (Fault::Kill, "kill"),
         (Fault::Leave, "leave"),
         (Fault::PowerOff, "power-off"),
@@ -59,6 +62,7 @@ impl Fault {
         (Fault::NewKey, "new-key"),
         (Fault::Misroute, "misroute"),
         (Fault::Wipe, "wipe"),
+        (Fault::Bootstrap, "bootstrap"),
         (Fault::Heal, "heal"),
     ];
 }
@@ -95,7 +99,6 @@ pub(super) struct Cluster {
     pub trace: Vec<String>,
     /// Each process gets a smaller ID than the previous one, and the hosts run in reverse order in each round.
     is_reversed: bool,
-    config: Rc<Config>,
     /// Each datagram with the host of its sender, and whether it has the new key.
     in_flight: Vec<(usize, bool, Datagram)>,
 }
@@ -103,15 +106,14 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Hosts without processes.
     pub fn new(deployment: Deployment, is_reversed: bool) -> Cluster {
-        let host = Host { disk: deployment.has_storage.then(Disk::default), ..Host::default() };
+        let host = |at| Host { disk: deployment.has_storage_on(at).then(Disk::default), ..Host::default() };
         Cluster {
             deployment,
             now: Mono(0) + ROUND,
-            hosts: vec![host; deployment.hosts],
+            hosts: (0..deployment.hosts).map(host).collect(),
             checks: Checks::default(),
             trace: Vec::new(),
             is_reversed,
-            config: Rc::new(deployment.config()),
             in_flight: Vec::new(),
         }
     }
@@ -149,6 +151,7 @@ impl Cluster {
                 Fault::Pause => host.paused_at = Some(self.now),
                 Fault::Partition => host.side = side,
                 Fault::Wipe => host.disk.iter_mut().for_each(|disk| *disk = Disk::default()),
+                Fault::Bootstrap => self.input(at, Process::permit_bootstrap),
                 Fault::Heal => self.resume(at),
                 Fault::Start | Fault::NewKey | Fault::Misroute => {
                     (host.has_new_key, host.is_misrouted) =
@@ -205,23 +208,26 @@ impl Cluster {
     }
 
     fn start(&mut self, at: usize) {
-        let (now, Deployment { has_storage, keeps_names, .. }) = (self.clock(), self.deployment);
+        let (now, config) = (self.clock(), Rc::new(self.deployment.config(at)));
+        let (has_storage, keeps_names) = (self.deployment.has_storage_on(at), self.deployment.keeps_names);
         let host = &mut self.hosts[at];
         let starts = host.ids.len() - 1;
         let id = host.ids[starts];
         host.started_at = self.now;
         let storage = if has_storage { HAS_STORAGE } else { 0 };
+        let bootstrap = if config.locks.is_bootstrap_manual { BOOTSTRAPS_MANUALLY } else { 0 };
+        let voting = if config.locks.declines_to_vote { DECLINES_TO_VOTE } else { 0 };
         let me = Profile {
             name: format!("{at}.{}", if has_storage || keeps_names { 0 } else { starts }).into(),
             // Two starts of one host in the same round must still have an order.
             generation: Generation(now.wall.0 + starts as u64),
             id,
-            revision: HAS_LOCKS | HAS_LIVENESS_CONNECTIONS | storage,
+            revision: HAS_LOCKS | HAS_LIVENESS_CONNECTIONS | storage | bootstrap | voting,
             address: self.deployment.address(at, starts as u8),
             tags: Tags::new(),
         };
         let (disk, seeds) = (host.disk.take(), self.look_up_seeds(at));
-        self.hosts[at].process = Some(Process::start(now, me, self.config.clone(), seeds, disk));
+        self.hosts[at].process = Some(Process::start(now, me, config, seeds, disk));
         self.record_start(at);
         self.input(at, |_| {});
     }

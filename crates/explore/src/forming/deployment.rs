@@ -31,6 +31,15 @@ impl SeedForm {
     ];
 }
 
+/// A member with automatic bootstrap beside servers with manual bootstrap, such as a script or `hearsay lock`.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Visitor {
+    pub votes: bool,
+    pub has_storage: bool,
+    /// It does not run at the start. A fault can start it at any time.
+    pub joins_late: bool,
+}
+
 /// A deployment with one process on each host.
 #[derive(Clone, Copy, Debug)]
 pub struct Deployment {
@@ -47,6 +56,8 @@ pub struct Deployment {
     pub states_size: bool,
     /// The option `locks.bootstrap` is `'manual'`, and an operator bootstraps the first group. Set `has_storage` too.
     pub is_manual: bool,
+    /// With manual bootstrap, makes the last host a visitor, which is no seed.
+    pub visitor: Option<Visitor>,
     /// A protocol rule to switch off.
     pub without: Option<LockRule>,
 }
@@ -62,17 +73,31 @@ impl Default for Deployment {
             expect: 1,
             states_size: false,
             is_manual: false,
+            visitor: None,
             without: None,
         }
     }
 }
 
 impl Deployment {
+    /// The number of hosts, from the first, that are no visitors.
+    pub(super) fn servers(&self) -> usize {
+        self.hosts - usize::from(self.visitor.is_some())
+    }
+
+    pub(super) fn visitor_on(&self, host: usize) -> Option<Visitor> {
+        self.visitor.filter(|_| host >= self.servers())
+    }
+
+    pub(super) fn has_storage_on(&self, host: usize) -> bool {
+        self.visitor_on(host).map_or(self.has_storage, |visitor| visitor.has_storage)
+    }
+
     /// The hosts to which the seeds of `host` lead.
     pub(super) fn seeds_of(&self, host: usize) -> Vec<usize> {
         match self.form {
             SeedForm::Unequal => vec![host, (host + 1) % self.hosts],
-            _ => (0..self.seeds.unwrap_or(self.hosts)).collect(),
+            _ => (0..self.seeds.unwrap_or(self.servers())).collect(),
         }
     }
 
@@ -93,11 +118,13 @@ impl Deployment {
         SocketAddr::from(([10, 0, host as u8, last], PORT))
     }
 
-    pub(super) fn config(&self) -> Config {
+    pub(super) fn config(&self, host: usize) -> Config {
         let mut config = Config { bootstrap_expect: self.expect, ..Config::lan() };
         config.deployment_size = if self.states_size { self.hosts } else { 0 };
         config.locks.without = self.without;
-        config.locks.is_bootstrap_manual = self.is_manual;
+        let visitor = self.visitor_on(host);
+        config.locks.is_bootstrap_manual = self.is_manual && visitor.is_none();
+        config.locks.declines_to_vote = visitor.is_some_and(|visitor| !visitor.votes);
         // The model has no event loop that could report.
         config.locks.blocked_max = Time::MAX / 4;
         config

@@ -10,5 +10,5 @@ mod process;
 mod search;
 
 pub use cluster::Fault;
-pub use deployment::{Deployment, SeedForm};
+pub use deployment::{Deployment, SeedForm, Visitor};
 pub use search::{Bounds, Outcome, Step};

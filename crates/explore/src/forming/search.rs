@@ -81,8 +81,8 @@ impl Bounds {
     pub fn search(&self) -> Outcome {
         let mut outcome = Outcome::default();
         // The first coordinator is a seed or another host, and has the smallest or the largest ID.
-        let is_symmetric = self.deployment.seeds.is_none_or(|seeds| seeds == self.deployment.hosts);
-        let firsts = if is_symmetric { vec![0] } else { vec![0, self.deployment.hosts - 1] };
+        let is_symmetric = self.deployment.seeds.is_none_or(|seeds| seeds == self.deployment.servers());
+        let firsts = if is_symmetric { vec![0] } else { vec![0, self.deployment.servers() - 1] };
         let orders = firsts.into_iter().flat_map(|first| [(first, false), (first, true)]);
         let mut clusters: Vec<Cluster> =
             orders.map(|(first, is_reversed)| self.form(first, is_reversed)).collect();
@@ -113,7 +113,9 @@ impl Bounds {
     /// Starts all hosts, lets the process on `first` request the first lock, and runs until all have updated.
     fn form(&self, first: usize, is_reversed: bool) -> Cluster {
         let mut cluster = Cluster::new(self.deployment, is_reversed);
-        let hosts: Vec<usize> = (0..self.deployment.hosts).collect();
+        let joins_late =
+            |at: &usize| self.deployment.visitor_on(*at).is_some_and(|visitor| visitor.joins_late);
+        let hosts: Vec<usize> = (0..self.deployment.hosts).filter(|at| !joins_late(at)).collect();
         cluster.apply(Fault::Start, &hosts);
         if self.deployment.is_manual {
             cluster.input(first, Process::permit_bootstrap);
@@ -177,6 +179,11 @@ impl Bounds {
                 Fault::Partition => !set.contains(&0),
                 Fault::Start | Fault::NewKey => true,
                 Fault::Misroute => matches!(self.deployment.form, SeedForm::Name | SeedForm::VirtualIp),
+                Fault::Bootstrap => {
+                    let is_server = set.iter().all(|at| *at < self.deployment.servers());
+                    let runs = hosts.all(|host| host.process.is_some() && host.paused_at.is_none());
+                    self.deployment.is_manual && is_server && runs
+                }
                 Fault::Wipe => false,
                 Fault::Heal => set.len() == count && needs_heal(cluster),
             }

@@ -112,6 +112,11 @@ impl Process {
         }
     }
 
+    /// Whether `health()` names an earlier voter that locks wait for.
+    pub fn awaits_earlier_voter(&self) -> bool {
+        !self.with_view(|view| self.forming.awaited_earlier_voters(view, &self.locks)).is_empty()
+    }
+
     pub fn blocks_updates(&self) -> bool {
         self.with_view(|view| self.forming.blocks_updates(view))
     }
