@@ -105,6 +105,7 @@ inBrowser('the guarantees and the reference tables fit the width of a phone', as
   )
   for (const [name, selector] of Object.entries({
     'concepts/guarantees': '.vp-doc ul',
+    'reference/guarantees': '.vp-doc ul',
     'integrations/socket.io': '.vp-doc ul',
     'reference/options': 'table',
     'reference/errors': 'table',

@@ -209,7 +209,7 @@ test('every guarantee is stated once, and names tests that exist', (t) => {
   t.is(new Set(entries.map(({ title }) => title)).size, entries.length)
   t.deepEqual(
     entries.filter(({ place }) => place === undefined).map(({ title }) => title),
-    read('docs/concepts/guarantees.md').match(/(?<=^### ).*/gm),
+    read('docs/reference/guarantees.md').match(/(?<=^### ).*/gm),
   )
 
   const placesIn = (page: string, headings: RegExp) => {

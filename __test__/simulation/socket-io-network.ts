@@ -1,5 +1,5 @@
 // The cluster under the Socket.IO model: membership, broadcasts and requests in virtual time, with the guarantees of
-// docs/concepts/guarantees.md and no more. Import this file before the library.
+// docs/reference/guarantees.md and no more. Import this file before the library.
 import { EventEmitter } from 'node:events'
 import type { Task } from '../support/scheduler.js'
 import { Loop } from '../support/virtual-time.js'

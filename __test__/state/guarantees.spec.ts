@@ -1,4 +1,4 @@
-// Tests the guarantees about shared state and storage in docs/concepts/guarantees.md, with default options.
+// Tests the guarantees about shared state and storage in docs/reference/guarantees.md, with default options.
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-// Decides when docs/concepts/guarantees.md allows that data or the group of voters is lost. Only that cancels a check.
+// Decides when docs/reference/guarantees.md allows that data or the group of voters is lost. Only that cancels a check.
 import { getOrMake } from '../../../../ts/common/maps.js'
 import { recoveryMs, replicatedMs } from '../features.js'
 import { type Call, instant, NEVER, overlap, type Run, type Span, successesOf } from '../history.js'

@@ -13,7 +13,7 @@ export type Tallies = Record<string, Partial<Record<Status, number>>>
 
 export interface Violation {
   check: Check
-  /** The heading in docs/concepts/guarantees.md, or the page that promises it. */
+  /** The heading in docs/reference/guarantees.md, or the page that promises it. */
   guarantee: string
   text: string
   /** When it happened. */
