@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hearsay_locks::types::{SavedVote, Term};
+use hearsay_locks::types::{SavedVote, Term, VotedTerms};
 use hearsay_proto::Gossip;
 use hearsay_proto::member::{Liveness, MemberId};
 use hearsay_proto::saved_rows::Write;
@@ -34,8 +34,8 @@ pub struct Groups {
     stops: Stops,
     /// The groups whose founders knew of another group's running voters. No fault excuses those.
     informed: BTreeSet<u64>,
-    /// The hosts whose members have been voters.
-    pub voter_hosts: BTreeSet<usize>,
+    /// The host of each process that has run.
+    hosts: BTreeMap<MemberId, usize>,
 }
 
 impl Groups {
@@ -45,7 +45,8 @@ impl Groups {
         if is_lossy || !world.network.is_whole() || world.up().any(|host| world.hosts[host].is_stalled()) {
             self.hidden_at = Some(world.now);
         }
-        for (_, gossip) in world.members() {
+        for (host, gossip) in world.members() {
+            self.hosts.insert(gossip.id(), host);
             let Some(term) = gossip.locks_term() else { continue };
             let key = (gossip.id(), term.group);
             if self.known.get(&key) != Some(term) {
@@ -55,11 +56,18 @@ impl Groups {
         self.stops.record(world);
     }
 
+    /// Whether a process on a host from `first_visitor` on is a voter in the last term that any process has known, or in
+    /// a term or proposal on a disk.
+    pub fn has_visitor_voted(&self, world: &World, first_visitor: usize) -> bool {
+        let saved = (0..world.hosts.len()).flat_map(|host| saved_votes(world, host));
+        let saved = saved.flat_map(|vote| &vote.terms).flat_map(VotedTerms::voters);
+        let mut voters = self.known.values().flat_map(|term| term.voters.iter().copied()).chain(saved);
+        voters.any(|id| self.hosts.get(&id).is_some_and(|host| *host >= first_visitor))
+    }
+
     /// Records a term that the member of `host` has begun.
     pub fn record_term(&mut self, world: &World, at: Mono, host: usize, term: &Term) {
         self.founded_at.entry(term.group).or_insert(at);
-        let voters = world.members().filter(|(_, gossip)| term.voters.contains(&gossip.id()));
-        self.voter_hosts.extend(voters.map(|(host, _)| host));
         if term.number == 1 && self.knew_running_voters(world, host, term.group) {
             self.informed.insert(term.group);
         }

@@ -341,7 +341,7 @@ impl History {
             self.users.world.network.limit_to_supported_distance();
             failed = self.update_everywhere();
         }
-        if !failed.is_empty() && self.users.groups.voter_hosts.iter().any(|host| !self.seeds.contains(host)) {
+        if !failed.is_empty() && self.users.groups.has_visitor_voted(&self.users.world, self.seeds.len()) {
             self.follow_remedy(&failed);
             failed = self.update_everywhere();
         }

@@ -67,7 +67,7 @@ pub(super) fn repeat_command(c: &mut Cluster) {
 /// names must grant all of `waits`.
 pub(super) fn follow_remedy(c: &mut Cluster, waits: &mut BTreeSet<(usize, u64)>) -> Result<(), String> {
     let is_saved = (0..c.servers).any(|host| has_saved_term(&c.world, host));
-    if is_saved && !c.has_lost_disk && c.groups.voter_hosts.iter().all(|host| *host < c.servers) {
+    if is_saved && !c.has_lost_disk && !c.groups.has_visitor_voted(&c.world, c.servers) {
         return Err("no lock within 90 s, although all directories are back,".to_owned());
     }
     let remedy_of = |(host, _): &(usize, u64)| Some((*host, Remedy::of(&c.world, *host)?));
