@@ -317,7 +317,7 @@ test('a member that was declared dead emits declaredDead and logs a warning when
   const told = once(b, 'declaredDead')
   tc.isolate(1)
   await until(() => a.member('m1')?.liveness === 'dead')
-  // A sole peer takes the silence for its own isolation, and would drop its verdict.
+  // A sole peer can take the silence for its own isolation, and drop its verdict.
   await a.forceLeave('m1')
   tc.heal()
   t.like((await told)[0], { name: 'm1' })

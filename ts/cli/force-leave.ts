@@ -9,7 +9,7 @@ async function fetchWarning(client: Client, path: string, name: string): Promise
   try {
     return (await client.request<{ warning: string | null }>(path)).warning
   } catch (error) {
-    // A member of the previous release has no preview, and a custom `authorize` may allow only the POST.
+    // An early release has no preview, and a custom `authorize` may allow only the POST.
     if (error instanceof ErrorResponse && [403, 405].includes(error.status))
       return `could not check whether ${name} is a voter or has exited: ${FORCE_LEAVE_RISK}`
     throw error

@@ -217,7 +217,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 67] = [
     |m| Message::DirectTo { to: m.any(), seq: m.any(), topic: m.any(), payload: m.any() },
     |m| Message::Done { seq: m.any() },
     |m| Message::Answer { query: m.any(), status: m.any(), payload: m.any() },
-    |m| Message::History { live_count: m.any(), table: m.any() },
+    |m| Message::History { unused: m.any(), table: m.any() },
     |m| Message::Part { last: m.any(), bytes: m.any() },
     |m| Message::Relay { number: m.any(), groups: m.any() },
     |m| Message::Relayed { refused: m.any(), numbers: m.any() },

@@ -152,7 +152,7 @@ type TransferredEvent = [topic: string, ageMs: number, ...WireEvent]
 interface HistoryPage {
   events: [topic: number, ageMs: number, ...WireEvent][]
   from?: HistoryRequest['from']
-  /** Only in the last page. Servers of the previous release omit it. */
+  /** Only in the last page. */
   removed?: WireRemoval[]
 }
 

@@ -175,7 +175,7 @@ impl Gossip {
     }
 
     /// Whether this member was paused for so long that it counted as dead, in a case where no peer says so (`D13`).
-    /// A sole peer takes the silence for its own isolation, and after a day all peers have forgotten this member.
+    /// A sole peer can take the silence for its own isolation, and after a day all peers have forgotten this member.
     fn has_missed_own_death(&self, now: Now) -> bool {
         let pause = self.detector.recent_pause(now.mono);
         let detection_time = self.config.detector.beat_period + self.config.detector.patience;

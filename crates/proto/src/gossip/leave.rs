@@ -20,7 +20,7 @@ const MISSED_DEPARTURES_MARGIN: Duration = Duration::from_secs(1);
 const REPORTED_DEPARTURES_MAX: usize = 16;
 
 /// Asks whether the member `id` has left. The question is the weakest possible claim, so it changes no member
-/// table, and the previous release ignores it.
+/// table.
 fn departure_question(id: MemberId) -> Claim {
     Claim::plain(id, Incarnation(0), Liveness::Alive)
 }

@@ -58,7 +58,7 @@ pub struct Births {
     pub own: Birth,
     /// The oldest birth of any history. It precedes `own` until the groups of two histories have merged.
     pub oldest: Birth,
-    /// An earlier release sent and saved its last quorum recovery here.
+    /// Always written as `None`. It is still decoded, because directories of early releases have a value here.
     pub unused: Option<((u64, u64), (u64, u64))>,
 }
 

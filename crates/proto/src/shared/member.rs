@@ -88,7 +88,8 @@ pub struct Profile {
     pub tags: Tags,
 }
 
-/// Capability bit: the member supports locks (`hearsay_locks`).
+/// Capability bit: the member takes part in locks. Every real member sets it. Simulations without locks omit it,
+/// which saves each of their members a record of every other process.
 pub const HAS_LOCKS: u64 = 1 << 35;
 /// Capability bit: the member keeps liveness connections, which reveal a killed process immediately (`D16`).
 pub const HAS_LIVENESS_CONNECTIONS: u64 = 1 << 40;
@@ -98,8 +99,7 @@ pub const IS_FORWARDED: u64 = 1 << 41;
 /// Capability bit: the member has encryption keys, uses the Noise handshake (`H1`), and accepts datagrams
 /// that are bound to its ID (`H6`).
 pub const HAS_NOISE: u64 = 1 << 42;
-/// Capability bit: the member can decode the lock message SILENT (`L13`). The previous release also expects a leaving
-/// member's last row (`S7`) only with this bit.
+/// Capability bit: the member can decode the lock message SILENT (`L13`).
 pub const READS_SILENT: u64 = 1 << 43;
 /// Capability bit: the member merges and forwards batches of entries (`T15`).
 pub const TAKES_BATCHES: u64 = 1 << 49;
@@ -113,8 +113,7 @@ pub const ID_HAS_HOST_HASH: u64 = 1 << 53;
 pub const DECLINES_TO_VOTE: u64 = 1 << 57;
 /// Capability bit: the member has `locks.bootstrap: 'manual'` (`L34`).
 pub const BOOTSTRAPS_MANUALLY: u64 = 1 << 56;
-/// Capability bit: the member has the lock leases of the profiles `local` and `lan` (`L32`). The previous release sets
-/// neither this bit nor [`HAS_LONG_LEASES`].
+/// Capability bit: the member has the lock leases of the profiles `local` and `lan` (`L32`).
 pub const HAS_SHORT_LEASES: u64 = 1 << 62;
 /// Capability bit: the member has the lock leases of the profile `wan` (`L32`).
 pub const HAS_LONG_LEASES: u64 = 1 << 58;
@@ -125,8 +124,7 @@ pub const HAS_STORAGE: u64 = 1 << 59;
 pub const SHARES_PORT: u64 = 1 << 38;
 /// Capability bit: the member polls its peers for rumors, and responds to RUMOR_POLL (`R7`, `R8`).
 pub const POLLS_RUMORS: u64 = 1 << 39;
-/// Capability bit: the member repeats deletes (`S7`) and ranks young histories (`S14`). The previous release
-/// treats a member without it as unsupported.
+/// Capability bit: the member repeats deletes (`S7`) and ranks young histories (`S14`).
 pub const MERGES_HISTORIES: u64 = 1 << 61;
 /// Mask of the capability bits in [`Profile::revision`].
 pub const CAPABILITIES: u64 = !((1 << 32) - 1);

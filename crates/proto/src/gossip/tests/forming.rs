@@ -545,7 +545,7 @@ fn locks_at(world: &mut World, machine: u64, ip: u8, port: u16) -> bool {
     world.locks(0, secs(15))
 }
 
-/// Makes the directory of host 0 look like one of the previous release.
+/// Makes the directory of host 0 look like one of an early release.
 fn remove_voter_notes(world: &mut World) {
     assert!(world.hosts[0].disk.as_mut().unwrap().remove(&RowKey::VoterNotes).is_some());
 }

@@ -12,7 +12,7 @@ const KEY: u128 = 1;
 enum Profile {
     Lan,
     Wan,
-    /// Like a member of the previous release with `lan`, which does not announce its leases.
+    /// A member with `lan` that does not announce its leases.
     OldLan,
 }
 use Profile::{Lan, OldLan, Wan};
@@ -167,7 +167,7 @@ fn members_report_live_peers_with_other_leases() {
     assert_eq!(mismatch(&mut world, 1), Some(("m0".to_owned(), 1, true)));
     world.command(0, |gossip, now| gossip.leave(now, secs(2)));
     world.run(secs(3));
-    assert_eq!(mismatch(&mut world, 1), None, "the profile of an older release is unknown");
+    assert_eq!(mismatch(&mut world, 1), None, "an unannounced profile is unknown");
 }
 
 #[test]

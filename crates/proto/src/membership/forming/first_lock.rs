@@ -9,7 +9,6 @@ use hearsay_locks::{Joined, Locks, Vacancy};
 use super::bootstrap::ESTABLISHED_AGE;
 use super::exits::is_port_refusal_trusted;
 use super::{Action, Census, Context, Forming, SeedState, View};
-use crate::shared::member::HAS_LOCKS;
 use crate::shared::output::SeedCheck;
 use crate::time::Mono;
 
@@ -201,13 +200,12 @@ impl Forming {
             let has_unresolved = !seeds.are_resolved() && self.unknown_seeds(&view).iter().any(is_name);
             self.ports.set_unresolved(has_unresolved);
         }
-        let (mut joining_members, vacancy) = if cx.locks.needs_seed_check() {
+        let (joining_members, vacancy) = if cx.locks.needs_seed_check() {
             self.ports
                 .summarize_results(|seed| seeds.live_at(seed, roster), |seed| trusts_refusal(&view, seed))
         } else {
             (Vec::new(), Vacancy::Unknown)
         };
-        joining_members.retain(|id| roster.profile(*id).is_some_and(|p| p.revision & HAS_LOCKS != 0));
         // A lone member delays its readiness, because its seeds might still start. Locks need not wait for that if
         // all seeds were found closed after the join.
         let is_alone = roster.live_count() == 1

@@ -353,7 +353,6 @@ impl Staleness {
     pub fn summary(&self, now: Now, roster: &Roster) -> HistorySummary {
         let mut table: BTreeMap<MemberId, Second> =
             self.side(now, roster).take(self.history_rows_max).collect();
-        let count = u16::try_from(table.len()).unwrap_or(u16::MAX);
         table.insert(roster.my_id(), now.wall.second());
         let rest = roster.live_ids().filter_map(|id| Some((id, self.last_synced(now, id, roster)?)));
         for (id, t) in self.separated.iter().map(|(id, t)| (*id, *t)).chain(rest) {
@@ -366,7 +365,7 @@ impl Staleness {
         // has arrived, report an empty one.
         let is_empty = self.takeover.awaits_history(now.wall.second());
         let of = |t: Second| if is_empty { now.wall.second() } else { t.min(now.wall.second()) };
-        HistorySummary { live_count: count, began: of(self.began), up: of(self.up), table }
+        HistorySummary { began: of(self.began), up: of(self.up), table }
     }
 
     /// The summary to send to `peer`.

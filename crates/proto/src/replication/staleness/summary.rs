@@ -17,9 +17,6 @@ pub struct HistorySummary {
     /// Start time of the member, or of the member whose state it copied. On the wire,
     /// it is the second table row that has the sender's ID.
     pub up: Second,
-    /// Number of live members, including the sender, that were synchronized with the sender within half of
-    /// the tombstone lifetime. Only earlier releases read it.
-    pub live_count: u16,
     /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,
 }
@@ -38,7 +35,7 @@ pub enum Reconciliation {
 impl HistorySummary {
     /// Decodes a HISTORY message.
     pub fn from_message(from: MemberId, message: Message) -> Option<HistorySummary> {
-        let Message::History { live_count, table: rows } = message else { return None };
+        let Message::History { table: rows, .. } = message else { return None };
         let mut own = rows.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
         let (began, up) = (own.next().unwrap_or_default(), own.next().unwrap_or_default());
         let mut table = BTreeMap::new();
@@ -46,7 +43,7 @@ impl HistorySummary {
             let known = table.entry(id).or_insert_with(|| t);
             *known = t.max(*known);
         }
-        Some(HistorySummary { live_count, began, up, table })
+        Some(HistorySummary { began, up, table })
     }
 
     /// Whether the sender is still copying another member's state. The sender signals this with an empty
@@ -56,10 +53,10 @@ impl HistorySummary {
     }
 
     pub(super) fn message(&self, me: MemberId) -> Message {
-        let HistorySummary { live_count, began, up, .. } = *self;
+        let HistorySummary { began, up, .. } = *self;
         let rows = self.table.iter().map(|(id, t)| (*id, *t));
         let table = [(me, began), (me, up)].into_iter().chain(rows);
-        Message::History { live_count, table: table.collect() }
+        Message::History { unused: 0, table: table.collect() }
     }
 }
 

@@ -43,9 +43,9 @@ fn staleness() -> Staleness {
     Staleness::new(&Config::lan(), at(0))
 }
 
-fn summary(live_count: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
+fn summary(began: u64, table: &[(u64, u64)]) -> HistorySummary {
     let table = table.iter().map(|&(id, t)| (MemberId(id), second(t))).collect();
-    HistorySummary { live_count, began: second(began), up: second(began), table }
+    HistorySummary { began: second(began), up: second(began), table }
 }
 
 /// Whether the histories conflict, on which `a` and `b` must agree.
@@ -61,32 +61,32 @@ const LATE: u64 = 200_000;
 #[test]
 fn sync_times_of_a_common_peer_conflict_beyond_half_the_grace_period() {
     let near = u64::from(HALF);
-    let mine = summary(2, 0, &[(1, LATE), (3, LATE)]);
-    let other = summary(2, 0, &[(2, LATE), (3, LATE - near)]);
+    let mine = summary(0, &[(1, LATE), (3, LATE)]);
+    let other = summary(0, &[(2, LATE), (3, LATE - near)]);
     assert!(!conflicts(1, &mine, 2, &other));
-    let other = summary(2, 0, &[(2, LATE), (3, LATE - near - 1)]);
+    let other = summary(0, &[(2, LATE), (3, LATE - near - 1)]);
     assert!(conflicts(1, &mine, 2, &other));
 }
 
 #[test]
 fn unrelated_histories_conflict_only_if_both_are_old() {
     let (old, young) = (0, LATE - 100);
-    let mine = summary(1, old, &[(1, LATE)]);
-    assert!(conflicts(1, &mine, 2, &summary(1, old, &[(2, LATE)])));
-    assert!(!conflicts(1, &mine, 2, &summary(5, young, &[(2, LATE)])));
-    let related = summary(1, old, &[(1, LATE), (2, LATE)]);
+    let mine = summary(old, &[(1, LATE)]);
+    assert!(conflicts(1, &mine, 2, &summary(old, &[(2, LATE)])));
+    assert!(!conflicts(1, &mine, 2, &summary(young, &[(2, LATE)])));
+    let related = summary(old, &[(1, LATE), (2, LATE)]);
     assert!(!conflicts(1, &mine, 2, &related));
 }
 
 #[test]
 fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
-    let mine = summary(1, 0, &[(1, LATE), (9, 1_000)]);
-    let other = summary(1, 0, &[(2, LATE), (9, 1_500)]);
+    let mine = summary(0, &[(1, LATE), (9, 1_000)]);
+    let other = summary(0, &[(2, LATE), (9, 1_500)]);
     assert!(conflicts(1, &mine, 2, &other));
     let up_since = |summary: &HistorySummary, secs| HistorySummary { up: second(secs), ..summary.clone() };
     let (mine, other) = (up_since(&mine, LATE - 60), up_since(&other, LATE - 60));
     assert!(!conflicts(1, &mine, 2, &other));
-    let later = summary(1, 0, &[(2, LATE), (9, 1_000 + u64::from(HALF) / 4 + 1)]);
+    let later = summary(0, &[(2, LATE), (9, 1_000 + u64::from(HALF) / 4 + 1)]);
     let later = up_since(&later, LATE - 60);
     assert!(conflicts(1, &mine, 2, &later), "it went on, and may have deleted, after the other was down");
     // One side adopted the history of a member that kept running.
@@ -151,7 +151,7 @@ fn old_entries_need_a_recent_match_or_a_history_exchange() {
     assert!(!a.may_exchange_old(at(20), MemberId(3), &r));
     assert!(a.next_request(at(20), MemberId(3), &r).is_some());
     assert!(a.next_request(at(21), MemberId(3), &r).is_none(), "one at a time");
-    let (verdict, answer) = a.handle_history(at(22), MemberId(3), summary(1, 15, &[(3, 22)]), &r);
+    let (verdict, answer) = a.handle_history(at(22), MemberId(3), summary(15, &[(3, 22)]), &r);
     assert_eq!((verdict, answer), (Reconciliation::Agree, None));
     assert!(a.may_exchange_old(at(22), MemberId(3), &r));
     assert!(
@@ -188,7 +188,7 @@ fn empty_joining_member_adopts_the_history_of_its_source() {
         a.accepts_old(at(99_999), MemberId(2), true, &r)
             && !a.accepts_old(at(99_999), MemberId(2), false, &r)
     );
-    let source = summary(3, 0, &[(2, 100_000), (3, 99_990), (7, 50_000)]);
+    let source = summary(0, &[(2, 100_000), (3, 99_990), (7, 50_000)]);
     assert_eq!(a.handle_history(at(100_000), MemberId(2), source, &r).0, Reconciliation::Agree);
     assert!(a.may_exchange_old(at(100_001), MemberId(3), &r));
     assert_eq!(a.last_synced(at(100_001), MemberId(7), &r), Some(second(50_000)));
@@ -209,7 +209,7 @@ fn pulling_member_exchanges_history_only_with_its_source() {
     // Old entries have arrived, but the source's HISTORY has not. Member 3, from the other side of a
     // partition, must not be cleared against the empty history.
     a.handle_accepted(Stamp::at(Wall(START * 1_000)));
-    let other = summary(1, 0, &[(1, LATE), (3, LATE)]);
+    let other = summary(0, &[(1, LATE), (3, LATE)]);
     let (verdict, answer) = a.handle_history(at(LATE), MemberId(3), other.clone(), &r);
     assert_eq!((verdict, answer), (Reconciliation::Later, None));
     assert!(!a.may_exchange_old(at(LATE), MemberId(3), &r));
@@ -219,7 +219,7 @@ fn pulling_member_exchanges_history_only_with_its_source() {
         MemberId(2),
         "a short PULL is complete before its HISTORY comes"
     );
-    let source = summary(2, 0, &[(2, LATE), (3, 0), (4, LATE), (5, LATE)]);
+    let source = summary(0, &[(2, LATE), (3, 0), (4, LATE), (5, LATE)]);
     assert_eq!(a.handle_history(at(LATE), MemberId(2), source, &r).0, Reconciliation::Agree);
     assert_eq!(a.history_partner(MemberId(3)), MemberId(3));
     assert_ne!(a.handle_history(at(LATE + 5), MemberId(3), other, &r).0, Reconciliation::Agree);
@@ -231,7 +231,7 @@ fn history_received_during_a_takeover_is_postponed_for_up_to_5_s() {
     for (after, is_handled) in [(1, true), (6, false)] {
         let mut a = Staleness::new(&Config::lan(), at(LATE));
         a.handle_pull(at(LATE), MemberId(2), false, &r);
-        a.handle_history(at(LATE), MemberId(3), summary(1, 0, &[(3, LATE)]), &r);
+        a.handle_history(at(LATE), MemberId(3), summary(0, &[(3, LATE)]), &r);
         a.handle_joined();
         assert!(a.take_postponed(at(LATE), &r).is_none());
         a.handle_no_entries(at(LATE), MemberId(2));
@@ -245,7 +245,7 @@ fn history_received_during_a_takeover_is_postponed_for_up_to_5_s() {
 fn postponed_history_is_dropped_when_its_sender_becomes_the_source() {
     let (mut a, r) = (Staleness::new(&Config::lan(), at(LATE)), roster(1, &[2, 3]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    a.handle_history(at(LATE), MemberId(3), summary(1, 0, &[(3, LATE)]), &r);
+    a.handle_history(at(LATE), MemberId(3), summary(0, &[(3, LATE)]), &r);
     a.handle_source(MemberId(3));
     assert!(a.take_postponed(at(LATE), &r).is_none());
 }
@@ -263,8 +263,8 @@ fn an_old_member_awaits_the_history_of_a_source_without_entries() {
 fn request_right_after_a_response_is_answered() {
     let (mut a, r) = (staleness(), roster(1, &[2]));
     assert!(a.next_request(at(1), MemberId(2), &r).is_some());
-    let answers = [(); 2]
-        .map(|()| a.handle_history(at(1), MemberId(2), summary(2, 0, &[(1, 1), (2, 1)]), &r).1.is_some());
+    let answers =
+        [(); 2].map(|()| a.handle_history(at(1), MemberId(2), summary(0, &[(1, 1), (2, 1)]), &r).1.is_some());
     assert_eq!(answers, [false, true]);
 }
 
@@ -279,7 +279,7 @@ fn second_history_of_the_source_is_answered_with_the_adopted_history() {
             a.handle_send_failed(MemberId(2));
         }
         let began = [(); 2].map(|()| {
-            let (_, answer) = a.handle_history(at(LATE), MemberId(2), summary(1, 7, &[(2, LATE)]), &r);
+            let (_, answer) = a.handle_history(at(LATE), MemberId(2), summary(7, &[(2, LATE)]), &r);
             Some(HistorySummary::from_message(MemberId(1), answer?)?.began)
         });
         assert_eq!(began, [None, Some(second(7))], "send failed: {has_send_failed}");
@@ -317,7 +317,7 @@ fn a_restarted_member_judges_its_absence_by_the_stored_table() {
         let r = roster(1, &[2]);
         a.handle_new_member(MemberId(2));
         // Member 11 is this member's previous instance.
-        a.handle_history(at(LATE), MemberId(2), summary(2, 0, &[(2, LATE), (3, LATE), (11, LATE - 60)]), &r).0
+        a.handle_history(at(LATE), MemberId(2), summary(0, &[(2, LATE), (3, LATE), (11, LATE - 60)]), &r).0
     };
     let row = |id, secs| (MemberId(id), second(secs));
     assert_eq!(met(&[row(2, 100), row(11, 100)]), Reconciliation::Merge);
@@ -351,7 +351,7 @@ fn takeover_adopts_the_sync_times_of_the_source() {
     let r = roster(1, &[2, 3]);
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    a.handle_history(at(LATE), MemberId(2), summary(1, 0, &[(2, LATE), (3, 5_000)]), &r);
+    a.handle_history(at(LATE), MemberId(2), summary(0, &[(2, LATE), (3, 5_000)]), &r);
     a.handle_joined();
     let last_synced = |id| a.last_synced(at(LATE + 1), MemberId(id), &r);
     assert_eq!((last_synced(2), last_synced(3)), (Some(second(LATE)), Some(second(5_000))));
@@ -365,7 +365,7 @@ fn stalled_pull_stops_accepting_old_entries() {
     let r = roster(1, &[2]);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_accepted(Stamp::at(Wall((START + LATE - 100) * 1_000)));
-    let other = summary(3, 0, &[(2, LATE + u64::from(DAY)), (3, LATE + u64::from(DAY))]);
+    let other = summary(0, &[(2, LATE + u64::from(DAY)), (3, LATE + u64::from(DAY))]);
     let later = at(LATE + u64::from(DAY));
     assert!(a.accepts_old(at(LATE + u64::from(HALF) / 2), MemberId(2), true, &r));
     assert!(!a.accepts_old(later, MemberId(2), true, &r), "what it held has outlived its tombstones");
@@ -388,7 +388,7 @@ fn takeover_without_old_entries_discards_the_restored_table() {
     let mut a = Staleness::new(&Config::lan(), at(LATE));
     a.restore(&[(MemberId(3), second(LATE - 20))], &r);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    a.handle_history(at(LATE), MemberId(2), summary(1, 0, &[(2, LATE), (3, 7_000)]), &r);
+    a.handle_history(at(LATE), MemberId(2), summary(0, &[(2, LATE), (3, 7_000)]), &r);
     assert_eq!(a.last_synced(at(LATE), MemberId(3), &r), Some(second(7_000)));
 }
 

@@ -502,8 +502,8 @@ messages! {
         /// (`S7`). Answered by a HISTORY. The sender's own ID appears several times;
         /// `staleness::HistorySummary` explains those rows. 5 B, and 12 B for each row.
         24 "heard" History {
-            /// Number of live members that recently synchronized with the sender.
-            live_count: u16,
+            /// Sent as 0, and ignored.
+            unused: u16,
             /// For each member, the second up to which the sender has all of that member's state.
             table: Vec<(MemberId, Second)> as Rest,
         },

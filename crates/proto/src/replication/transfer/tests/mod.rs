@@ -727,7 +727,7 @@ fn send_delivers_a_message_once_or_reports_the_failure() {
 #[test]
 fn answer_uses_the_requesters_stream_while_it_is_open() {
     let mut b = TestMember::new(2, 3);
-    let history = |live_count| Message::History { live_count, table: Vec::new() };
+    let history = |unused| Message::History { unused, table: Vec::new() };
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
     b.message(0, StreamId(1), 1, history(1));
     b.transfer.answer(at(1), MemberId(1), history(2), &b.roster);
@@ -774,7 +774,7 @@ fn streams_queues_and_wants_are_bounded() {
 #[test]
 fn repeated_sends_do_not_hide_a_broken_stream() {
     let mut a = TestMember::new(1, 2);
-    let history = Message::History { live_count: 1, table: Vec::new() };
+    let history = Message::History { unused: 1, table: Vec::new() };
     a.transfer.send(at(0), MemberId(2), history.clone(), &a.roster);
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(1), stream);

@@ -186,7 +186,7 @@ fn claims_and_id_lists_have_their_documented_sizes() {
         assert_eq!(size(Message::Poll(ids(n))), bytes);
         assert_eq!(size(Message::Seen(ids(n))), bytes);
         let table = ids(n).iter().map(|i| (MemberId(u64::from(i.bucket) + 1), Second(i.tag))).collect();
-        assert_eq!(size(Message::History { live_count: 3, table }), 5 + 12 * usize::from(n));
+        assert_eq!(size(Message::History { unused: 3, table }), 5 + 12 * usize::from(n));
     }
 }
 

@@ -165,7 +165,7 @@ fn messages() -> Vec<Message> {
         Message::Direct { seq, topic: topic.clone(), payload: payload.clone() },
         Message::Done { seq },
         Message::Answer { query: seq, status: AnswerStatus::Error, payload: payload.clone() },
-        Message::History { live_count: 3, table: vec![(id, settled)] },
+        Message::History { unused: 3, table: vec![(id, settled)] },
         Message::Part { last: true, bytes: payload.clone() },
         Message::Relay { number: 5, groups },
         Message::Relayed { refused: true, numbers: vec![1, 500] },
