@@ -14,7 +14,7 @@ const REQUESTS_PER_DELEGATE: u32 = 20;
 impl Locks {
     /// Whether this member, or a peer that declines to vote, is waiting for a lock. A resumption counts too (`L33`).
     pub(super) fn has_lock_demand(&self) -> bool {
-        self.client.is_waiting() || self.now < self.bootstrap.requested_until || self.resumes_unasked()
+        self.client.is_waiting() || self.now < self.bootstrap.requested_until || self.is_resumption_due()
     }
 
     /// The peer that bootstraps in place of this member, if this member declines to vote.

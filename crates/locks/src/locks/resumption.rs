@@ -36,8 +36,9 @@ impl Locks {
         self.resumption().is_some()
     }
 
-    /// Whether this member bootstraps without a lock request. It does not ask for agreements that cannot suffice.
-    pub(super) fn resumes_unasked(&self) -> bool {
+    /// Whether this member should resume the group now, even if no call waits for a lock: the directories are back, it
+    /// has joined, and enough members are live to agree.
+    pub(super) fn is_resumption_due(&self) -> bool {
         self.is_resuming() && self.bootstrap.joined.ready && self.has_bootstrap_majority()
     }
 
