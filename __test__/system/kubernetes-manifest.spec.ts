@@ -53,7 +53,7 @@ test('the pods are spread over nodes and zones', (t) => {
 })
 
 test('the Deployment rolls out at the pace that the manual calls safe', (t) => {
-  const manual = readFileSync(new URL('../../docs/production/quorum.md', import.meta.url), 'utf8')
+  const manual = readFileSync(new URL('../../docs/reference/restarts.md', import.meta.url), 'utf8')
   const seconds = Number(/pause for at least (\d+) s after each replacement/.exec(manual)?.[1])
   t.is(specOf('Deployment').minReadySeconds, seconds)
 })

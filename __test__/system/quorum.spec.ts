@@ -1,4 +1,4 @@
-// Produces the table in docs/production/quorum.md on real processes. With HEARSAY_UPDATE=1, it writes the table there.
+// Produces the table in docs/reference/restarts.md on real processes. With HEARSAY_UPDATE=1, it writes the table there.
 import { readFileSync, writeFileSync } from 'node:fs'
 import test from 'ava'
 import {
@@ -17,7 +17,7 @@ import { countLate } from './quorum/observer.js'
 import { runTable, select } from './quorum/table.js'
 import { obstacle } from './trials/sandbox.js'
 
-const PAGE = new URL('../../docs/production/quorum.md', import.meta.url)
+const PAGE = new URL('../../docs/reference/restarts.md', import.meta.url)
 const TABLE = /^\| event \|.*(\n\|.*)*/m
 
 const USUAL: Outcome = {

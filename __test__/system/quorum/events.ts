@@ -1,4 +1,4 @@
-// The rows and columns of the table in docs/production/quorum.md.
+// The rows and columns of the table in docs/reference/restarts.md.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ClusterOptions } from '../../../ts/index.js'
 import type { Deployment, Setup } from './deployment.js'
