@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  PREVIOUS_RELEASE: 939345cd0908742cd376611013b5dca5b0cd733c
+  PREVIOUS_RELEASE: 813efcb23bd75255a1554dafbf317131b723fc19
 
 jobs:
   advisories:
