@@ -95,7 +95,7 @@ fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
 
 #[test]
 fn summary_round_trips_through_the_wire_format() {
-    let mine = HistorySummary { up: second(9), ..summary(3, 7, &[(1, LATE), (2, 5)]) };
+    let mine = HistorySummary { up: second(9), ..summary(7, &[(1, LATE), (2, 5)]) };
     assert_eq!(HistorySummary::from_message(MemberId(1), mine.message(MemberId(1))), Some(mine));
 }
 
@@ -432,7 +432,7 @@ impl Side {
 
     fn summary(&self) -> HistorySummary {
         let table = (1..7).filter_map(|id| Some((id as u64, self.synced[id]?))).collect::<Vec<_>>();
-        HistorySummary { up: second(self.up), ..summary(1, self.began, &table) }
+        HistorySummary { up: second(self.up), ..summary(self.began, &table) }
     }
 }
 
