@@ -32,6 +32,7 @@ impl Locks {
         self.bootstrap.joined.resumption.as_ref().filter(|_| self.lacks_group())
     }
 
+    /// Whether this member has no group, and may start the next one from the directories of the last voters.
     pub(super) fn is_resuming(&self) -> bool {
         self.resumption().is_some()
     }

@@ -49,7 +49,7 @@ impl Locks {
     /// ruled out that they elected a later term (`L15`).
     pub(super) fn tick_revival(&mut self) {
         let are_all_back = self.bootstrap.joined.are_all_back && !self.has_peer_lost_with_quorum();
-        let may_poll = |term: &Term| are_all_back || self.is_removed_by_operator(term);
+        let may_poll = |term: &Term| are_all_back || self.has_operator_cleared(term);
         if !self.is_voter_without_quorum() || !self.term.as_ref().is_some_and(may_poll) {
             self.vote.poll = None;
         } else {
@@ -93,7 +93,7 @@ impl Locks {
 
     /// Whether an operator has removed a voter or proposed voter of this term, and every unreachable member
     /// is known to have exited.
-    pub(super) fn is_removed_by_operator(&self, term: &Term) -> bool {
+    pub(super) fn has_operator_cleared(&self, term: &Term) -> bool {
         let is_removed_by_operator = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.is_removed);
         term.voters.iter().chain(&self.vote.heirs(term)).any(is_removed_by_operator) && !self.has_dead_peer()
     }

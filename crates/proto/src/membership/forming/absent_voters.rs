@@ -60,7 +60,8 @@ fn is_voter(locks: &Locks, id: MemberId) -> bool {
     locks.known_voters().any(|voter| voter == id)
 }
 
-/// The voters of which only a peer may be able to tell whether they still run.
+/// The voters that this member must ask its peers about: it has no record of them, and no evidence of their exits.
+/// With manual bootstrap, this includes the dead voters of a competing group.
 fn absent_voters<'a>(view: &'a View<'_>, locks: &'a Locks) -> impl Iterator<Item = MemberId> + 'a {
     let is_enabled = !view.config.locks.experiment_disables(LockRule::UnknownVoters);
     // The member table can list the voters of the previous group as dead, although their directories are back.

@@ -167,6 +167,8 @@ impl SavedTermWait {
         self.record_exits(&Vec::from_iter(self.voters().into_iter().filter(is_there)));
     }
 
+    /// Whether the process `id` counts as exited: this member has its directory or its address, or has a report of its
+    /// exit.
     fn has_exited(&self, view: &View<'_>, locks: &Locks, id: MemberId) -> bool {
         self.predecessors.contains_key(&id)
             || self.left.contains(&id)

@@ -43,7 +43,8 @@ pub(in crate::membership::forming) fn report_bootstrap_mode(cx: &mut Context<'_>
 }
 
 impl Forming {
-    /// Whether this member knows the last voters of a cluster in which some member has a directory.
+    /// Whether this member has last voters to wait for: a peer has reported them, or it knows both a term and a member
+    /// with a directory.
     fn knows_last_voters(&self, locks: &Locks) -> bool {
         let knows_term = locks.term().is_some() || self.saved_term.newest().is_some();
         let knows_directory = locks.has_storage() || locks.knows_manual_directory();
