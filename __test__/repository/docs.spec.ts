@@ -106,6 +106,10 @@ test('every page and anchor in errors, health texts, alerts, the dashboard and e
   t.deepEqual(faults, [])
 })
 
+test('anchors that only a deployed release names still exist', (t) => {
+  t.deepEqual(deadReferences('docs/production/quorum.md#recover-a-lost-quorum'), [])
+})
+
 test('every source path that a page names from the root exists', (t) => {
   const faults = pages.flatMap((page) =>
     (readFileSync(page, 'utf8').match(/(?<=`)(crates|ts|__test__|benches|scripts)\/[\w./-]+(?=`)/g) ?? [])
