@@ -1,5 +1,5 @@
 //! What the founders of a new group could know about an earlier one, according to "One group of voters" in
-//! `docs/concepts/guarantees.md`. Both models excuse a second group only if that was nothing.
+//! `docs/reference/guarantees.md`. Both models excuse a second group only if that was nothing.
 
 use hearsay_base::MemberId;
 use hearsay_locks::types::Term;

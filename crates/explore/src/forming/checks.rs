@@ -12,7 +12,7 @@ use super::deployment::SeedForm;
 use super::process::Process;
 use crate::knowledge::knew_running_voters;
 
-/// `docs/concepts/guarantees.md` assumes that "running members reach restarted seeds within about a second".
+/// `docs/reference/guarantees.md` assumes that "running members reach restarted seeds within about a second".
 const CONTACT_TIME: Duration = Duration::from_secs(1);
 
 /// `docs/protocol/locks.md` promises a revival if new processes respond at the voters' addresses "within about 10 s".
@@ -200,7 +200,7 @@ impl Cluster {
             && seeds.any(|id| !self.is_running(*id) && !process.knows_of_exit(*id) && is_undetected(id))
     }
 
-    /// Whether "One group of voters" in `docs/concepts/guarantees.md` allows a second group, because most seeds restarted out
+    /// Whether "One group of voters" in `docs/reference/guarantees.md` allows a second group, because most seeds restarted out
     /// of reach of the other side, and could not know of its voters. Manual bootstrap has no such exception.
     fn is_documented_split(
         &self,
@@ -298,7 +298,7 @@ impl Cluster {
         self.checks.violated = Some("no operator");
     }
 
-    /// Whether "`lock`: availability" in `docs/concepts/guarantees.md` leaves this outage to an operator. A quorum of the voters
+    /// Whether "`lock`: availability" in `docs/reference/guarantees.md` leaves this outage to an operator. A quorum of the voters
     /// has exited unseen by a survivor, and neither directories nor the deployment's size rule out newer voters.
     fn is_documented_outage(&self) -> bool {
         let is_lost = |(at, process): (usize, &Process)| {

@@ -59,9 +59,9 @@ pub struct Step {
 pub struct Outcome {
     /// Number of runs that were checked to their end.
     pub runs: usize,
-    /// How many of them had a second group in a case that `docs/concepts/guarantees.md` allows.
+    /// How many of them had a second group in a case that `docs/reference/guarantees.md` allows.
     pub documented_splits: usize,
-    /// How many of them needed an operator in a case that `docs/concepts/guarantees.md` allows.
+    /// How many of them needed an operator in a case that `docs/reference/guarantees.md` allows.
     pub documented_outages: usize,
     /// Each has the property `one group` or `no operator`.
     pub violations: Vec<Violation>,

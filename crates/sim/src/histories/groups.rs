@@ -101,7 +101,7 @@ impl Groups {
                 .is_some_and(|term| self.storage_rules_out_split(world, term, &survivors(term)))
     }
 
-    /// Whether "One group of voters" in `docs/concepts/guarantees.md` forbids members that have saved `term` to
+    /// Whether "One group of voters" in `docs/reference/guarantees.md` forbids members that have saved `term` to
     /// bootstrap a group beside these survivors.
     fn storage_rules_out_split(
         &self,

@@ -1,6 +1,6 @@
 //! Randomized test of two sides that meet: a second history, or members that were absent or given up.
 //! Members restart from disk before the meeting, and crash during the merge. The checks follow "Which history
-//! wins" in `docs/concepts/guarantees.md`, and use only what an application sees.
+//! wins" in `docs/reference/guarantees.md`, and use only what an application sees.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

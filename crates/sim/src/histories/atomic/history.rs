@@ -22,7 +22,7 @@ use crate::network::Loss;
 /// Wall clocks differ by up to this many milliseconds, just within the 10 s that members accept.
 const SKEW_MS: usize = 9_990;
 const FAULTS: usize = 8;
-/// The time that `docs/production/quorum.md` allows for replacing the voter of a lost host, with a margin.
+/// The time that `docs/reference/restarts.md` allows for replacing the voter of a lost host, with a margin.
 const REPLACED_WITHIN: Duration = Duration::from_secs(25);
 
 struct History {
@@ -330,7 +330,7 @@ impl History {
     }
 
     /// Ends all faults. Every member must then update every key, unless it reports a quorum that was lost as
-    /// "Deployments during a failure" in `docs/production/quorum.md` describes. With manual bootstrap, it must
+    /// "Deployments during a failure" in `docs/reference/restarts.md` describes. With manual bootstrap, it must
     /// resume. Only if a visitor has voted may that need an operator.
     fn finish(mut self) -> (Figures, Option<String>) {
         self.heal();

@@ -234,7 +234,7 @@ fn play(seed: u64, case: Case) -> (Figures, Option<String>) {
     figures.count(operators, usize::from(!has_resumed));
     // Without disks, most seeds that restart together know nothing of the third server.
     let may_split = !case.has_disks && case.order == Order::Together;
-    // The limit in `docs/production/quorum.md`: a leave just after this fault can count as a crash.
+    // The limit in `docs/protocol/quorum-limits.md`: a leave just after this fault can count as a crash.
     let may_stall = case.is_deaf_coordinator_in_memory() && case.workers > 1 && case.second == 0;
     let failure = (of_groups.into_iter().next())
         .or(run.users.world.checker.failures.first().cloned())

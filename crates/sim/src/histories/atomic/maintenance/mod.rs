@@ -21,7 +21,7 @@ use plan::{Disks, Operation, Plan, Split, Stop};
 
 /// How long a partition outlasts an operation: enough for a bootstrap, and for the replacement of a voter.
 const AFTERMATH: Duration = Duration::from_secs(30);
-/// The pause that `docs/production/quorum.md` asks for between two restarts after a failure, with `wan`.
+/// The pause that `docs/reference/restarts.md` asks for between two restarts after a failure, with `wan`.
 const SETTLE_TIME: Duration = Duration::from_secs(40);
 /// The default `delayMs` of `shutdown`.
 const SHUTDOWN_DELAY: Duration = Duration::from_secs(5);
@@ -30,7 +30,7 @@ const DOWNTIME_MAX: Duration = Duration::from_secs(12);
 
 struct Run {
     fleet: Fleet,
-    /// The operations meet an exception of "One group of voters" in `docs/concepts/guarantees.md`.
+    /// The operations meet an exception of "One group of voters" in `docs/reference/guarantees.md`.
     may_split: bool,
     /// All members have restarted since the last lock, so that no voter runs.
     lacks_voters: bool,

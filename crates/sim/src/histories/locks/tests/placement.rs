@@ -133,7 +133,7 @@ fn voters_follow_the_zone_tags() {
     assert_eq!(risk(&mut c), None);
 }
 
-/// The gap that docs/production/quorum.md states for hosts that are lost in a row.
+/// The gap that docs/reference/restarts.md states for hosts that are lost in a row.
 #[test]
 fn locks_survive_hosts_that_are_lost_17_seconds_apart() {
     let machines = [0, 1, 2, 3, 4, 5, 6, 7];

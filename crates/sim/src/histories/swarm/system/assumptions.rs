@@ -1,4 +1,4 @@
-//! Follows a schedule, and decides which guarantees of `docs/concepts/guarantees.md` apply. It sees only the faults,
+//! Follows a schedule, and decides which guarantees of `docs/reference/guarantees.md` apply. It sees only the faults,
 //! never what members make of them.
 
 use std::collections::{BTreeMap, BTreeSet};
