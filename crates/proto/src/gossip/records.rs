@@ -195,7 +195,8 @@ impl Gossip {
                 if *profile {
                     self.update_locks_member(now, id);
                     self.detector.handle_member(now, id, &self.roster, &mut self.rng);
-                    if let Some(member) = self.roster.get(id) {
+                    // The record can arrive after a leave or a death. A revival then reports the new profile.
+                    if let Some(member) = self.roster.get(id).filter(|member| member.liveness.is_live()) {
                         self.emit(Event::MemberUpdated(member));
                     }
                 }

@@ -20,6 +20,20 @@ struct Belief {
     liveness: Liveness,
 }
 
+/// Whether this event about a member may follow one that reported the liveness `last`. A user who keeps a
+/// table of members from the events relies on this order.
+fn may_follow(last: Liveness, event: &Event) -> bool {
+    match event {
+        Event::MemberUpdated(member) => member.liveness == last,
+        Event::MemberSuspected(_) => last == Liveness::Alive,
+        Event::MemberRefuted(_) => last == Liveness::Suspect,
+        Event::MemberDied(_) => last.is_live(),
+        Event::MemberLeft(_) => last != Liveness::Left,
+        Event::MemberJoined(_) | Event::MemberRevived(_) => !last.is_live(),
+        _ => true,
+    }
+}
+
 /// Checks invariants and collects violations.
 pub struct Checker {
     /// Whether all members keep to the protocol, so that what they say of each other makes sense.
@@ -84,7 +98,7 @@ impl Checker {
     }
 
     /// Checks an event that a host reports to its user: the state of a member may only change as the merge
-    /// rules allow.
+    /// rules allow, and its events must come in order.
     pub fn check_event(&mut self, host: usize, at: Mono, event: &Event) {
         let (member, liveness) = match event {
             Event::MemberJoined(m) | Event::MemberUpdated(m) => (m, m.liveness),
@@ -112,6 +126,9 @@ impl Checker {
             }
             _ => return,
         };
+        if matches!(event, Event::MemberUpdated(_)) && !liveness.is_live() {
+            self.fail(format!("host {host} at {at:?}: {} was updated while {liveness:?}", member.name()));
+        }
         let new = Belief { incarnation: member.incarnation, liveness };
         let old = if new.incarnation == Incarnation(0) && liveness == Liveness::Alive {
             self.beliefs[host].get_mut(&member.id()).map(|known| std::mem::replace(known, new))
@@ -129,8 +146,8 @@ impl Checker {
         if came_back && old.liveness == Liveness::Suspect && new.incarnation <= old.incarnation {
             self.fail(format!("host {host} at {at:?}: {name} came back at the same incarnation {old:?}"));
         }
-        if matches!(event, Event::MemberSuspected(_)) && old.liveness == Liveness::Dead {
-            self.fail(format!("host {host} at {at:?}: {name} suspected while dead"));
+        if !may_follow(old.liveness, event) {
+            self.fail(format!("host {host} at {at:?}: {name} was {:?} before {event:?}", old.liveness));
         }
     }
 

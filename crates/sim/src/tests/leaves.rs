@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use hearsay_proto::config::RepairRule;
+use hearsay_proto::member::Tags;
 use hearsay_proto::{Config, Gossip};
 
 use crate::World;
 use crate::histories::leaves;
 use crate::histories::leaves::unconfirmed;
 use crate::histories::{play, play_without};
-use crate::world::RequestEvent;
+use crate::network::Loss;
+use crate::world::{MemberEvent, RequestEvent};
 
 const MS: Duration = Duration::from_millis(1);
 /// The time that a leave has by default.
@@ -174,5 +176,31 @@ fn a_responder_whose_member_leaves_gets_answers_at_once() {
         let is_answer = |event: &RequestEvent| matches!(event, RequestEvent::Answered { number, .. } if Some(*number) == asked);
         let is_answered = world.request_events.iter().any(|(_, host, event)| *host == 1 && is_answer(event));
         assert!(is_answered, "asks before the leave: {asks_before}, {bytes} B");
+    }
+}
+
+#[test]
+fn tags_that_arrive_after_a_leave_or_a_death_cause_no_event() {
+    for is_graceful in [true, false] {
+        for seed in 0..8 {
+            let mut world = World::new(seed, 12, Config::lan());
+            world.start_whole(12);
+            world.run(MS * 3_000);
+            world.network.loss = Loss::Independent(0.05);
+            (world.network.reorder, world.network.reorder_by) = (0.3, MS * 500);
+            for host in 6..12 {
+                let tags = Tags::from([("draining".into(), "true".into())]);
+                world.command(host, |gossip, now| gossip.update_tags(now, tags).unwrap());
+                world.run(MS * 5);
+                if is_graceful {
+                    world.command(host, |gossip, now| gossip.leave(now, TIMEOUT));
+                } else {
+                    world.crash(host);
+                }
+            }
+            world.run(MS * 10_000);
+            assert!(world.count(if is_graceful { MemberEvent::Left } else { MemberEvent::Died }) >= 30);
+            assert!(world.checker.failures.is_empty(), "seed {seed}: {:?}", world.checker.failures);
+        }
     }
 }
