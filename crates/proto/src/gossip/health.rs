@@ -10,7 +10,7 @@ use crate::health::{ClockOff, Lost, live_peers};
 use crate::membership::forming::{Forming, Sign};
 use crate::shared::budget::Class;
 use crate::shared::member::{Member, MemberId};
-use crate::shared::output::{Event, StreamId};
+use crate::shared::output::StreamId;
 use crate::shared::wire::{self, Cluster, Framing, Header, Message};
 use crate::state::store::{Filling, Quota, Usage};
 use crate::time::Now;
@@ -182,22 +182,6 @@ impl Gossip {
         let has_sole_peer = live_peers(&self.roster) == 1;
         let is_untold = has_sole_peer || pause >= self.config.forget_dead_after;
         pause >= detection_time && is_untold && !self.leave.has_begun()
-    }
-
-    /// Records that this member has the same members and entries as `peer`, which may complete the recovery
-    /// from a partition.
-    pub(super) fn record_equal_roots(&mut self, now: Now, peer: MemberId) {
-        if self.health.heal.is_completed_by(now.mono, peer) {
-            self.end_heal(now);
-        }
-    }
-
-    /// Ends the recovery from a partition, if one is in progress, and emits [`Event::PartitionHealed`].
-    pub(super) fn end_heal(&mut self, now: Now) {
-        let metrics = self.sync_metrics();
-        if let Some(healed) = self.health.heal.finish(now.mono, metrics) {
-            self.emit(Event::PartitionHealed(healed));
-        }
     }
 
     /// The time since this member learned that the member `id` died or left.

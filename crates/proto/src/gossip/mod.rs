@@ -13,6 +13,7 @@ mod beats;
 mod blocked;
 mod bulk;
 mod capacity;
+mod catch_up;
 mod claims;
 mod clock;
 mod commands;
@@ -307,7 +308,7 @@ impl Gossip {
         self.store.deadline() => self.handle_expired_entries(now),
         self.renewal_deadline() => self.renew_ephemerals(now),
         self.roster.deadline() => self.forget_members(now),
-        self.health.heal.deadline() => self.end_heal(now),
+        self.health.catch_up.deadline() => self.catch_up_timeout(now),
         self.with_view(|view| self.forming.deadline(view, &self.locking.locks))
             => self.with_lock_input(now, Forming::handle_timeout),
         self.split_brain_deadline() => self.split_brain_timeout(now),

@@ -1,7 +1,8 @@
 //! Tracks the recovery from a partition.
 //!
-//! A *heal* starts when the first dead member returns, and finishes when the Merkle roots are equal, or after
-//! 30 s. Its summary counts the missed entries that arrived in that time, and what anti-entropy sent.
+//! A *heal* starts when the first dead member returns, and finishes when this member has
+//! [caught up](super::catch_up). Its summary counts the missed entries that arrived in that time, and what
+//! anti-entropy sent.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,14 +14,6 @@ use crate::shared::output::Healed;
 use crate::shared::roster::Roster;
 use crate::tables::Recent;
 use crate::time::{Mono, Now, Stamp};
-
-/// The recovery from a partition counts as finished after this time, even if the replicas still differ.
-pub const HEAL_DURATION_MAX: Duration = Duration::from_secs(30);
-
-/// How long after a partition a match with a peer from this member's own side counts as proof of recovery. It
-/// is longer than [`QUIET_DELAY`], because two members of one side can match while both lack the same
-/// entries.
-pub const SAME_SIDE_QUIET_DELAY: Duration = Duration::from_secs(5);
 
 /// For this long after a dead member returns, anti-entropy starts at the first Merkle root mismatch, without
 /// rechecking it (`S2`).
@@ -38,10 +31,6 @@ const RECENT_PARTITION_WINDOW: Duration = Duration::from_secs(5);
 const EARLY_ENTRY_LEAD_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of members remembered as having returned from a partition.
 const REVIVED_MAX: usize = 1_024;
-
-/// Equal Merkle roots complete the recovery from a partition only if no dead member has returned for this
-/// long.
-pub const QUIET_DELAY: Duration = Duration::from_secs(1);
 
 /// Tracks the recovery from a partition: which members have returned, and when.
 pub struct Heal {
@@ -62,9 +51,7 @@ pub struct Heal {
 
 struct CurrentHeal {
     since: Mono,
-    /// When the latest dead member returned.
-    last_return_at: Mono,
-    /// The same moment by the wall clock. Entries that were written earlier were missed.
+    /// When the latest dead member returned, by the wall clock. Entries that were written earlier were missed.
     missed_until: Stamp,
     entries_received: u64,
     members: BTreeSet<Arc<str>>,
@@ -74,7 +61,7 @@ struct CurrentHeal {
 
 impl Heal {
     pub(super) fn new() -> Heal {
-        let revived = Recent::new(REVIVED_MAX, REVIVAL_FAST_SYNC_TTL);
+        let revived = Recent::new(REVIVED_MAX, STALE_VERDICT_TTL);
         Heal {
             current: None,
             revived,
@@ -136,14 +123,9 @@ impl Heal {
     pub fn record_considered_absent_by(&mut self, now: Mono, id: MemberId) -> bool {
         let counts = self.verdicts_outdated_until(now, id) <= now || self.was_recently_partitioned(now);
         if counts {
-            self.revived.insert(now, id, now);
+            self.revived.remove(&id);
         }
         counts
-    }
-
-    /// Whether `peer` was on the other side of a recent partition.
-    pub fn is_from_other_side(&self, now: Mono, peer: MemberId) -> bool {
-        self.revived.contains(now, &peer)
     }
 
     pub fn record_joined(&mut self, now: Mono) {
@@ -172,13 +154,11 @@ impl Heal {
         let early_entries = self.take_early_entries(now.mono);
         let heal = self.current.get_or_insert_with(|| CurrentHeal {
             since: now.mono,
-            last_return_at: now.mono,
             missed_until: Stamp::at(now.wall),
             entries_received: early_entries,
             members: BTreeSet::new(),
             before,
         });
-        heal.last_return_at = now.mono;
         heal.missed_until = Stamp::at(now.wall);
         heal.members.insert(name);
     }
@@ -199,11 +179,6 @@ impl Heal {
         if now.since(last_at) <= EARLY_ENTRY_LEAD_MAX { count } else { 0 }
     }
 
-    /// When the current recovery from a partition times out.
-    pub fn deadline(&self) -> Mono {
-        self.current.as_ref().map_or(Mono::FAR, |r| r.since + HEAL_DURATION_MAX)
-    }
-
     /// Records whether this member is cut off from the cluster. It is if suspicions leave at most half of the
     /// members alive, or if all peers have been silent for long enough to declare it dead (`was_silent`).
     pub fn detect_own_partition(&mut self, now: Mono, roster: &Roster, was_silent: bool) {
@@ -212,12 +187,6 @@ impl Heal {
         if is_minority || was_silent {
             self.partitioned_at = Some(now);
         }
-    }
-
-    /// Whether having the same Merkle roots as `peer` completes the current recovery from a partition.
-    pub fn is_completed_by(&self, now: Mono, peer: MemberId) -> bool {
-        let quiet = if self.is_from_other_side(now, peer) { QUIET_DELAY } else { SAME_SIDE_QUIET_DELAY };
-        self.current.as_ref().is_some_and(|heal| heal.last_return_at + quiet <= now)
     }
 
     /// Ends the current recovery from a partition, and returns its summary. `after` has the current

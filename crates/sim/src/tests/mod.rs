@@ -9,6 +9,7 @@ mod distance;
 mod ephemeral;
 mod full;
 mod gaps;
+mod heals;
 mod heap;
 mod identity;
 mod killed;

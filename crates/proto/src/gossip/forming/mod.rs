@@ -166,7 +166,7 @@ impl Gossip {
     /// Records that lock holders may have written without this member, up to now.
     pub(super) fn record_missed_writes(&mut self, now: Now) {
         let clock = self.advertised_clock(now).second();
-        self.locking.missed_writes.begin(now, clock);
+        self.health.catch_up.begin_lock_wait(now, clock);
         self.forming.record_missed_writes(Moment::after(now, clock));
     }
 
@@ -174,6 +174,7 @@ impl Gossip {
     pub(super) fn record_considered_absent_by(&mut self, now: Now, id: MemberId) {
         if self.health.heal.record_considered_absent_by(now.mono, id) {
             self.record_missed_writes(now);
+            self.add_catch_up_source(now, id);
         }
     }
 
