@@ -47,7 +47,11 @@ impl Process {
     pub(super) fn tick_detector(&mut self) {
         self.judge_peers();
         if self.is_due(self.config.detector.beat_period) {
-            self.live_peers().into_iter().for_each(|id| self.send_beat(id, false));
+            // Only the first heartbeat can carry the term, so the peers take turns, as with the real detector's jitter.
+            let mut peers = self.live_peers();
+            let first = self.rng.below(peers.len().max(1));
+            peers.rotate_left(first);
+            peers.into_iter().for_each(|id| self.send_beat(id, false));
         }
         if self.is_due(CONTACT_INTERVAL) {
             self.roster.dead_ids().collect::<Vec<_>>().into_iter().for_each(|id| self.send_beat(id, false));
