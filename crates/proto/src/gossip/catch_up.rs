@@ -1,5 +1,5 @@
 //! Connects [`CatchUp`](crate::health::catch_up::CatchUp) to the engine: names the sources, compares Merkle
-//! roots with them, and reports a healed partition (`S14`).
+//! roots with them, and reports a healed partition (`S15`).
 
 use super::Gossip;
 use super::inbound::Sender;

@@ -1,4 +1,4 @@
-//! Decides when this member has caught up on the writes that it missed during a partition or a pause (`S14`).
+//! Decides when this member has caught up on the writes that it missed during a partition or a pause (`S15`).
 //! Locks and the report of a healed partition wait for that.
 //!
 //! Members of one side can match while they all lack the same writes. A wait therefore needs a match with a
