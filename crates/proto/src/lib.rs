@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 mod algorithms;
+mod coordination;
 pub mod gossip;
 mod health;
 mod membership;
@@ -17,10 +18,10 @@ mod state;
 
 pub use algorithms::{merkle, phi, ring};
 pub use config::Config;
+pub use coordination::forming;
 pub use gossip::{Gossip, Identity, Seed};
 pub use hearsay_base::{RoundTrip, RoundTrips, rng, time};
 use hearsay_base::{bucket, tables};
-pub use membership::forming;
 pub use output::{CallError, Event, Output};
 pub use replication::staleness::UnverifiedValues;
 pub use replication::{relay, rumors};

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// The directories of `crates/proto/src`, lowest layer first.
 const LAYERS: [&[&str]; 4] = [&["algorithms"], &["shared"], COMPONENTS, &["gossip"]];
 /// The directories of the engine's components, which must not import each other.
-const COMPONENTS: &[&str] = &["membership", "replication", "state", "health"];
+const COMPONENTS: &[&str] = &["membership", "replication", "state", "coordination", "health"];
 /// The directories that are one module. Each of the others groups several.
 const UNGROUPED: [&str; 2] = ["health", "gossip"];
 /// What `lib.rs` re-exports from `hearsay-base`. Any module may import it.

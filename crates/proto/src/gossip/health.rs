@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
+use crate::coordination::forming::{Forming, Sign};
 use crate::health::{ClockOff, Lost, live_peers};
-use crate::membership::forming::{Forming, Sign};
 use crate::shared::budget::Class;
 use crate::shared::member::{Member, MemberId};
 use crate::shared::output::StreamId;

@@ -54,13 +54,13 @@ use std::sync::Arc;
 
 use hearsay_locks::Locks;
 
+use crate::coordination::forming::Forming;
+pub use crate::coordination::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus, Sign};
 pub use crate::health::{ClockOff, Discarded, Lost};
 use crate::health::{Discards, Health};
 use crate::membership::blocked::BlockedLoops;
 pub use crate::membership::blocked::{BlockReport, OwnBlocks};
 use crate::membership::detector::Detector;
-use crate::membership::forming::Forming;
-pub use crate::membership::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus, Sign};
 use crate::membership::join::Join;
 use crate::replication::acks::ReplicationAcks;
 use crate::replication::handover::Handover;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Gossip;
 use super::inbound::Sender;
-use crate::membership::forming::Forming;
+use crate::coordination::forming::Forming;
 use crate::shared::budget::Class;
 use crate::shared::config::RepairRule;
 use crate::shared::member::MemberId;

@@ -4,5 +4,4 @@
 
 pub(crate) mod blocked;
 pub(crate) mod detector;
-pub mod forming;
 pub(crate) mod join;

@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use hearsay_base::RoundTrip;
 
 use super::Gossip;
+use crate::coordination::forming::{Action, Context, Forming, Observations, View, Witnesses};
 use crate::membership::detector::Detector;
-use crate::membership::forming::{Action, Context, Forming, Observations, View, Witnesses};
 use crate::membership::join::Join;
 use crate::shared::address::{ObservedAddresses, OwnAddress};
 use crate::shared::budget::Class;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hearsay_locks::types::LockRule;
 
+use crate::coordination::forming::{Census, Forming};
 use crate::gossip::Gossip;
 use crate::gossip::locks::EarlierVotersWait;
-use crate::membership::forming::{Census, Forming};
 use crate::shared::member::MemberId;
 use crate::shared::wire::GapReport;
 use crate::time::Now;

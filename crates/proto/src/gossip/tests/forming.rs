@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::network::{Host, World, config};
 use super::secs;
+use crate::coordination::forming::Sign;
 use crate::gossip::BootstrapProblem;
-use crate::membership::forming::Sign;
 use crate::shared::member::{Accuser, Claim, HAS_LOCKS, Incarnation, Liveness, MemberId};
 use crate::shared::output::{Event, Output, StreamId};
 use crate::shared::saved_rows::RowKey;

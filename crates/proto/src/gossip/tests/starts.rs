@@ -4,8 +4,8 @@
 use super::network::{World, address};
 use super::secs;
 use crate::Seed;
-use crate::membership::forming::SeedState;
-use crate::membership::forming::Sign;
+use crate::coordination::forming::SeedState;
+use crate::coordination::forming::Sign;
 use crate::rng::Rng;
 use crate::shared::member::{HAS_LOCKS, MemberId};
 

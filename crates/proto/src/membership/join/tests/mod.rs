@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::*;
-use crate::membership::forming::SeedState;
+use crate::coordination::forming::SeedState;
 use crate::shared::config::Seed;
 use crate::shared::wire::message_bytes;
 use crate::time::{Stamp, Wall};

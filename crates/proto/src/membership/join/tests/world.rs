@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hearsay_base::testing::{Network, Step};
 
-use crate::membership::forming::{Census, Forming, LockClock, Observations, SeedState, View};
+use crate::coordination::forming::{Census, Forming, LockClock, Observations, SeedState, View};
 use crate::membership::join::{
     HOP_REFUSED, HelloVerdict, Join, JoinAction, Phase, PullProgress, WelcomeVerdict,
 };

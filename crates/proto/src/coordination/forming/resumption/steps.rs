@@ -8,7 +8,7 @@ use hearsay_locks::types::LockRule;
 use hearsay_locks::{Locks, Resumption};
 
 use super::{LastVoters, Report};
-use crate::membership::forming::{Action, Context, Forming, View};
+use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::{BOOTSTRAPS_MANUALLY, MemberId};
 use crate::shared::output::SeedCheck;
 use crate::shared::wire::{Directories, Message};
@@ -22,7 +22,7 @@ const POLL_FANOUT: usize = 3;
 const SETTLED_POLLS: u32 = 3;
 
 /// Whether this member takes part in the wait for directories. Without the option, it must know of one (`L34`).
-pub(in crate::membership::forming) fn uses_directories(view: &View<'_>, locks: &Locks) -> bool {
+pub(in crate::coordination::forming) fn uses_directories(view: &View<'_>, locks: &Locks) -> bool {
     view.config.locks.is_bootstrap_manual || locks.knows_manual_directory()
 }
 
@@ -31,7 +31,7 @@ fn needs_directories(view: &View<'_>, locks: &Locks) -> bool {
 }
 
 /// Tells the locks whether the peer `id` has manual bootstrap.
-pub(in crate::membership::forming) fn report_bootstrap_mode(cx: &mut Context<'_>, id: MemberId) {
+pub(in crate::coordination::forming) fn report_bootstrap_mode(cx: &mut Context<'_>, id: MemberId) {
     let roster = cx.view.roster;
     let Some(peer) = roster.profile(id).filter(|_| id != roster.my_id()) else { return };
     if peer.revision & BOOTSTRAPS_MANUALLY != 0 {
@@ -74,7 +74,7 @@ impl Forming {
     }
 
     /// The last voters whose directories locks wait for.
-    pub(in crate::membership::forming) fn missing_directories(
+    pub(in crate::coordination::forming) fn missing_directories(
         &self,
         view: &View<'_>,
         locks: &Locks,
@@ -102,7 +102,7 @@ impl Forming {
 
     /// Updates the table with this member's own terms. Returns the [`Resumption`], if this member may start the next
     /// group without an operator.
-    pub(in crate::membership::forming) fn refresh_resumption(
+    pub(in crate::coordination::forming) fn refresh_resumption(
         &mut self,
         cx: &Context<'_>,
     ) -> Option<Resumption> {
@@ -114,7 +114,7 @@ impl Forming {
     }
 
     /// Records that an operator has given up the process `id`, unless this member still reaches it.
-    pub(in crate::membership::forming) fn give_up_last_voter(&mut self, cx: &Context<'_>, id: MemberId) {
+    pub(in crate::coordination::forming) fn give_up_last_voter(&mut self, cx: &Context<'_>, id: MemberId) {
         if uses_directories(&cx.view, cx.locks) && !cx.view.roster.is_live(id) {
             self.refresh_last_voters(cx);
             self.last_voters.give_up(id);
@@ -122,7 +122,7 @@ impl Forming {
         }
     }
 
-    pub(in crate::membership::forming) fn directories_deadline(
+    pub(in crate::coordination::forming) fn directories_deadline(
         &self,
         view: &View<'_>,
         locks: &Locks,
@@ -133,7 +133,7 @@ impl Forming {
         self.last_voters.polled_at + POLL_INTERVAL.delay(self.last_voters.quiet_polls)
     }
 
-    pub(in crate::membership::forming) fn poll_for_directories(&mut self, cx: &mut Context<'_>) {
+    pub(in crate::coordination::forming) fn poll_for_directories(&mut self, cx: &mut Context<'_>) {
         self.last_voters.polled_at = cx.now.mono;
         self.last_voters.quiet_polls = self.last_voters.quiet_polls.saturating_add(1);
         self.try_weak_evidence(cx);
@@ -153,7 +153,7 @@ impl Forming {
     }
 
     /// Sends the table to a peer.
-    pub(in crate::membership::forming) fn report_directories(
+    pub(in crate::coordination::forming) fn report_directories(
         &mut self,
         cx: &mut Context<'_>,
         to: MemberId,
@@ -167,7 +167,7 @@ impl Forming {
     }
 
     /// Passes manual bootstrap to a member that is about to learn the term, and may never meet its voters (`L34`).
-    pub(in crate::membership::forming) fn introduce_directories(&self, cx: &mut Context<'_>, to: MemberId) {
+    pub(in crate::coordination::forming) fn introduce_directories(&self, cx: &mut Context<'_>, to: MemberId) {
         if cx.locks.knows_manual_directory() && cx.locks.term().is_some() && !cx.locks.can_decide() {
             let report = Box::new(LastVoters::default().report(Report::Reply));
             cx.actions.push(Action::Send { to, message: Message::Directories(report) });
@@ -206,7 +206,7 @@ impl Forming {
     }
 
     /// Only in experiments that disable a rule: handles a check of [`Forming::try_weak_evidence`].
-    pub(in crate::membership::forming) fn trust_closed_ports(&mut self, cx: &Context<'_>, at: SocketAddr) {
+    pub(in crate::coordination::forming) fn trust_closed_ports(&mut self, cx: &Context<'_>, at: SocketAddr) {
         for id in self.missing_directories(&cx.view, cx.locks) {
             if self.record_of(id).is_some_and(|record| record.address == at) {
                 self.give_up_last_voter(cx, id);

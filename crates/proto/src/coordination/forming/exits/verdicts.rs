@@ -6,8 +6,8 @@ use hearsay_locks::Locks;
 use hearsay_locks::types::{LockRule, Presence};
 
 use super::{ExitAction, ExitContext, ExitDetector, Verdict};
-use crate::membership::forming::resumption::report_bootstrap_mode;
-use crate::membership::forming::{Action, Context, Forming, View};
+use crate::coordination::forming::resumption::report_bootstrap_mode;
+use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::{Incarnation, MemberId};
 
 impl Forming {
@@ -65,7 +65,7 @@ impl Forming {
     }
 
     /// Runs `input` on the exit detector, and executes the actions that it returns.
-    pub(in crate::membership::forming) fn with_exits<A: IntoIterator<Item = ExitAction>>(
+    pub(in crate::coordination::forming) fn with_exits<A: IntoIterator<Item = ExitAction>>(
         &mut self,
         cx: &mut Context<'_>,
         input: impl FnOnce(&mut ExitDetector, &mut ExitContext<'_>) -> A,

@@ -10,7 +10,7 @@ use hearsay_locks::Locks;
 use hearsay_locks::types::Time;
 
 use super::{ExitAction, ExitContext, ExitDetector};
-use crate::membership::forming::ports::IDLE_CHECK_INTERVAL;
+use crate::coordination::forming::ports::IDLE_CHECK_INTERVAL;
 use crate::shared::member::MemberId;
 use crate::shared::output::SeedCheck;
 use crate::tables::make_room;
@@ -48,7 +48,7 @@ impl ExitDetector {
     }
 
     /// The port checks that are due.
-    pub(in crate::membership::forming) fn take_port_checks(
+    pub(in crate::coordination::forming) fn take_port_checks(
         &mut self,
         at: Time,
         locks: &Locks,
@@ -65,7 +65,7 @@ impl ExitDetector {
 
     /// Handles a check that found `address` closed. A firewall may have begun to reject the whole host, so the new
     /// process there must answer one more ping.
-    pub(in crate::membership::forming) fn handle_ports_closed(
+    pub(in crate::coordination::forming) fn handle_ports_closed(
         &mut self,
         cx: &mut ExitContext<'_>,
         address: SocketAddr,

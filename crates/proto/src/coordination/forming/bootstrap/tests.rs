@@ -1,5 +1,5 @@
 use super::*;
-use crate::membership::forming::SeedState::*;
+use crate::coordination::forming::SeedState::*;
 use crate::time::{Mono, Now, Wall};
 
 const SECOND: Time = 1_000 * MS;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use hearsay_locks::Locks;
 
 use super::{REQUESTS_PER_STEP_MAX, RecoveryAction, RecoveryCall, RecoveryStatus, checksum};
-use crate::membership::forming::{Action, Context, Forming, View};
+use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::{Claim, Liveness, MemberId};
 use crate::shared::wire::{ForcedTerm, LostProcess, Message, QuorumReport};
 use crate::time::Mono;

@@ -7,7 +7,7 @@ use hearsay_locks::Locks;
 use hearsay_locks::types::LockRule;
 
 use super::{ColdStartView, Contacts, has_storage};
-use crate::membership::forming::{Action, Context, Forming, View};
+use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::shared::saved_rows::Write;
@@ -31,13 +31,13 @@ impl Forming {
     }
 
     /// Gives up the updates that only missing members have.
-    pub(in crate::membership::forming) fn give_up_updates(&mut self, now: Mono, roster: &Roster) {
+    pub(in crate::coordination::forming) fn give_up_updates(&mut self, now: Mono, roster: &Roster) {
         self.await_lost_sources(now, roster);
         self.missed.give_up_all();
     }
 
     /// Records that an operator has removed the member `id`, and with it the updates that only it has.
-    pub(in crate::membership::forming) fn record_removal(&mut self, id: MemberId) {
+    pub(in crate::coordination::forming) fn record_removal(&mut self, id: MemberId) {
         self.missed.record_removal(id, self.cold_start.saved.is_listed(id));
         self.cold_start.record_removal(id);
     }
@@ -61,7 +61,7 @@ impl Forming {
 
     /// Sends this member's saved voter list to a peer, unless neither member has storage. `is_request` asks the peer
     /// to respond with its own list.
-    pub(in crate::membership::forming) fn report_saved_voters(
+    pub(in crate::coordination::forming) fn report_saved_voters(
         &self,
         cx: &mut Context<'_>,
         to: MemberId,
@@ -141,11 +141,15 @@ impl Forming {
         was_awaited
     }
 
-    pub(in crate::membership::forming) fn cold_start_deadline(&self, view: &View<'_>, locks: &Locks) -> Mono {
+    pub(in crate::coordination::forming) fn cold_start_deadline(
+        &self,
+        view: &View<'_>,
+        locks: &Locks,
+    ) -> Mono {
         self.cold_start.deadline(locks.term(), view.join.has_all_it_can_store, view.roster)
     }
 
-    pub(in crate::membership::forming) fn run_cold_start_timer(&mut self, cx: &mut Context<'_>) {
+    pub(in crate::coordination::forming) fn run_cold_start_timer(&mut self, cx: &mut Context<'_>) {
         self.detect_minority(cx);
         let roster = cx.view.roster;
         // Without a quorum no update runs anyway, and the voters may only be partitioned.

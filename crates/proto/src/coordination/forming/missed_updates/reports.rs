@@ -6,7 +6,7 @@ use hearsay_locks::Locks;
 use hearsay_locks::types::Term;
 
 use super::MissedUpdates;
-use crate::membership::forming::{Action, Context, Forming, View};
+use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::shared::wire::{GapReport, Message};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use hearsay_locks::types::Term;
 
 use super::gap::{Cause, GapView};
-use crate::membership::forming::cold_start::has_storage;
-use crate::membership::forming::{Context, Forming};
+use crate::coordination::forming::cold_start::has_storage;
+use crate::coordination::forming::{Context, Forming};
 use crate::shared::member::{Incarnation, Liveness, MemberId};
 use crate::shared::moment::Moment;
 use crate::shared::roster::Roster;
@@ -70,7 +70,7 @@ impl Forming {
     }
 
     /// Checks whether this member has caught up, must search for a voucher, or has lost updates.
-    pub(in crate::membership::forming) fn check_gap(&mut self, cx: &mut Context<'_>) {
+    pub(in crate::coordination::forming) fn check_gap(&mut self, cx: &mut Context<'_>) {
         let (now, roster, term) = (cx.now, cx.view.roster, cx.locks.term());
         let may_return = |id| {
             let after = cx.view.config.locks.presume_dead_after.map(Duration::from_micros);

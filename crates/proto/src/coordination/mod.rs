@@ -1,0 +1,5 @@
+//! What needs agreement among the members: forming one group of voters, and atomic updates.
+//!
+//! Each module is a component of the engine. It may import `shared` and `algorithms`, but no other component.
+
+pub mod forming;
