@@ -43,7 +43,7 @@ export interface Outcome {
 
 /**
  * @internal Starts the rounds of `state.update`. A round is one read-modify-write of a key under its lock.
- * The protocol is in `crates/proto/src/state/updates`.
+ * The protocol is in `crates/proto/src/coordination/updates`.
  */
 export class Rounds {
   readonly #host: RoundHost

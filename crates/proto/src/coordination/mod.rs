@@ -3,3 +3,4 @@
 //! Each module is a component of the engine. It may import `shared` and `algorithms`, but no other component.
 
 pub mod forming;
+pub(crate) mod updates;

@@ -56,6 +56,10 @@ use hearsay_locks::Locks;
 
 use crate::coordination::forming::Forming;
 pub use crate::coordination::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus, Sign};
+use crate::coordination::updates::Updates;
+pub use crate::coordination::updates::{
+    UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten,
+};
 pub use crate::health::{ClockOff, Discarded, Lost};
 use crate::health::{Discards, Health};
 use crate::membership::blocked::BlockedLoops;
@@ -88,10 +92,6 @@ use crate::shared::roster::{GENERATION_AHEAD_MAX, Roster};
 use crate::shared::wire;
 use crate::state::persistence::Persistence;
 use crate::state::store::Store;
-use crate::state::updates::Updates;
-pub use crate::state::updates::{
-    UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten,
-};
 use crate::time::{Mono, Now};
 
 use arriving_peers::ArrivingPeers;

@@ -7,6 +7,10 @@ use std::time::Duration;
 use hearsay_locks::types::LockKey;
 
 use super::Gossip;
+use crate::coordination::updates::{
+    PeerProbes, UpdateAction, UpdateContext, UpdateRule, UpdateStatus, UpdateStore, UpdateView, UpdateWrite,
+    UpdateWritten, Updates, WritePlan,
+};
 use crate::membership::detector::Detector;
 use crate::shared::budget::Class;
 use crate::shared::entry::{Entry, Version};
@@ -16,10 +20,6 @@ use crate::shared::output::{CallError, Event};
 use crate::shared::roster::Roster;
 use crate::shared::wire::Message;
 use crate::state::store::Store;
-use crate::state::updates::{
-    PeerProbes, UpdateAction, UpdateContext, UpdateRule, UpdateStatus, UpdateStore, UpdateView, UpdateWrite,
-    UpdateWritten, Updates, WritePlan,
-};
 use crate::time::{HybridClock, Mono, Now};
 
 impl UpdateStore for Store {

@@ -10,6 +10,7 @@ use hearsay_locks::{Body, Domains, LockMessage, Placement, Voting};
 
 use super::Gossip;
 use super::retention::generate_member_id;
+use crate::coordination::updates::UpdateRule;
 use crate::health::scan_interval;
 use crate::rng::Rng;
 use crate::shared::config::Config;
@@ -20,7 +21,6 @@ use crate::shared::member::{
 use crate::shared::wire::{
     HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_STALE, HEADER_UNREADY, Header,
 };
-use crate::state::updates::UpdateRule;
 use crate::time::{Mono, Now};
 
 /// Bit offset within a member ID of the hash that identifies the member's machine. The hash sits in the
