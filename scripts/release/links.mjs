@@ -71,7 +71,10 @@ function checkDestination() {
 /** npm also runs `prepare` in a clone that is installed by its path, but only a Git clone is in its cache. */
 const isTemporaryClone = () => /[\\/]_cacache[\\/]tmp[\\/]/.test(ROOT)
 
-if (isMain(import.meta.url)) {
+/** npm also runs `prepack` before `npm run pack`, which must leave the clone's pages alone. */
+const precedesOwnPack = () => process.argv[2] === 'prepack' && /^run/.test(process.env.npm_command ?? '')
+
+if (isMain(import.meta.url) && !precedesOwnPack()) {
   const [, , script] = process.argv
   if (script === 'prepack') checkDestination()
   if (script === 'postpack') convertLinks(ROOT, forRepository)
