@@ -15,6 +15,8 @@ const ROUND_TRIP: Duration = Duration::from_millis(150);
 const KEYS: usize = 2_000;
 /// The keys need about 10 s on this link.
 const SLOW_LINK: f64 = 25_000.0;
+/// The full queue of this link delays a packet by 4 s, and that of [`SLOW_LINK`] by 8 s.
+const RESPONSIVE_LINK: f64 = 50_000.0;
 /// A member that has not given up its wait acts well within this time of having all keys.
 const PROMPT: Duration = Duration::from_secs(12);
 
@@ -245,6 +247,9 @@ fn slow_holders_and_events_wait_beyond_30_s_while_missed_writes_arrive() {
 fn events_follow_writes_from_the_last_moment_of_the_partition() {
     for seed in seeds() {
         let mut healing = Healing::across_regions(seed, 5, 0..1);
+        // Host 0 is the only source. A queue of 5 s or more can make it look like a vanished host, for which
+        // members do not wait (`S15`).
+        healing.world.network.limit_uplink(0, RESPONSIVE_LINK);
         healing.split(|host| u32::from(host == 0));
         healing.import(0, KEYS);
         healing.heal([]);
