@@ -273,7 +273,7 @@ fn with_manual_bootstrap_no_visitor_causes_a_second_group_and_no_job_needs_an_op
         let outcome = assert_holds(&bounds(visited(visitor), faults, &kinds, &[2, 32]), 30);
         println!("{visitor:?}: {} runs, {} need an operator", outcome.runs, outcome.documented_outages);
         assert_eq!(outcome.documented_splits, 0);
-        assert!(visitor.votes || outcome.documented_outages == 0);
+        assert!(visitor.votes && !visitor.has_storage || outcome.documented_outages == 0);
     }
 }
 

@@ -317,10 +317,10 @@ impl Cluster {
         !self.deployment.has_storage && !are_all_back && self.processes().any(is_lost)
     }
 
-    /// Whether locks wait for a visitor that has voted and exited. No directory stands in for it, so the manual leaves
+    /// Whether locks wait for a visitor that has voted and exited. It has no directory, so the manual leaves
     /// that to an operator. Every process must report the wait.
     fn awaits_visitor(&self) -> bool {
-        let votes = self.deployment.visitor.is_some_and(|visitor| visitor.votes);
+        let votes = self.deployment.visitor.is_some_and(|visitor| visitor.votes && !visitor.has_storage);
         let has_restarted = self.hosts[self.deployment.servers()..].iter().any(|host| host.ids.len() > 1);
         let reports = |process: &Process| {
             process.awaits_earlier_voter()

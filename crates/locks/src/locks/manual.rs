@@ -71,8 +71,8 @@ impl Locks {
         self.lacks_group() && self.needs_permission() && !self.is_resuming()
     }
 
-    /// Whether the last voter may leave its vote to the peer `id`. Locks resume only from the directories of members
-    /// with the option, so a job that declines to vote must not become the last voter.
+    /// Whether the last voter may leave its vote to the peer `id`. A job that declines to vote and lacks the option
+    /// will not return with a directory, so locks could not resume after it.
     pub(super) fn may_inherit_last_vote(&self, id: MemberId) -> bool {
         let can_resume = self.config.is_bootstrap_manual && self.has_storage();
         !can_resume || !self.eligibility.declines(id) || self.manual_peers.ids.contains(&id)

@@ -56,13 +56,13 @@ impl Groups {
         self.stops.record(world);
     }
 
-    /// Whether a process on a host from `first_visitor` on is a voter in the last term that any process has known, or in
+    /// Whether a process without a disk is a voter in the last term that any process has known, or in
     /// a term or proposal on a disk.
-    pub fn has_visitor_voted(&self, world: &World, first_visitor: usize) -> bool {
+    pub fn has_diskless_voter(&self, world: &World) -> bool {
         let saved = (0..world.hosts.len()).flat_map(|host| saved_votes(world, host));
         let saved = saved.flat_map(|vote| &vote.terms).flat_map(VotedTerms::voters);
         let mut voters = self.known.values().flat_map(|term| term.voters.iter().copied()).chain(saved);
-        voters.any(|id| self.hosts.get(&id).is_some_and(|host| *host >= first_visitor))
+        voters.any(|id| self.hosts.get(&id).is_some_and(|host| world.hosts[*host].disk.is_none()))
     }
 
     /// Records a term that the member of `host` has begun.

@@ -19,7 +19,7 @@ impl Remedy {
     /// The remedy of this member's first error about locks or updates. `None` if it has only warnings.
     pub fn of(world: &World, host: usize) -> Option<Remedy> {
         let (gossip, now) = (world.gossip(host)?, world.clock(host));
-        let is_call_waiting = gossip.is_bootstrap_stalled();
+        let is_call_waiting = gossip.has_stalled_call(now);
         let sources = gossip.awaited_sources(now);
         if gossip.locks_problem().is_some() {
             return Some(Remedy::Recover);

@@ -77,8 +77,7 @@ fn absent_voters<'a>(view: &'a View<'_>, locks: &'a Locks) -> impl Iterator<Item
 /// With manual bootstrap, whether this member has the directory of the process `id`, which has therefore exited.
 /// A resumed group needs this evidence when a member still reports the previous group's term (`L33`).
 fn holds_directory_of(cx: &Context<'_>, id: MemberId) -> bool {
-    cx.view.config.locks.is_bootstrap_manual
-        && cx.locks.saved_instances().iter().any(|saved| saved.vote.id == id)
+    uses_directories(&cx.view, cx.locks) && cx.locks.saved_instances().iter().any(|saved| saved.vote.id == id)
 }
 
 impl Forming {

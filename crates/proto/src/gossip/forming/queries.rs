@@ -98,9 +98,9 @@ impl Gossip {
         self.describe_missing_voters().map(BootstrapProblem::NoQuorum)
     }
 
-    /// Whether a call of this member has waited for a group of voters for several seconds.
-    pub fn is_bootstrap_stalled(&self) -> bool {
-        self.locking.locks.is_bootstrap_stalled()
+    /// Whether this member's calls have waited for a group of voters for 10 s, and one did so in the last 10 s.
+    pub fn has_stalled_call(&self, now: Now) -> bool {
+        self.locking.locks.is_search_stalled(self.locking.clock(now))
     }
 
     /// Whether this member may have missed updates (`U13`).

@@ -331,7 +331,7 @@ impl History {
 
     /// Ends all faults. Every member must then update every key, unless it reports a quorum that was lost as
     /// "Deployments during a failure" in `docs/reference/restarts.md` describes. With manual bootstrap, it must
-    /// resume. Only if a visitor has voted may that need an operator.
+    /// resume. Only if a visitor without a disk has voted may that need an operator.
     fn finish(mut self) -> (Figures, Option<String>) {
         self.heal();
         self.start_visitors(1.0);
@@ -341,7 +341,7 @@ impl History {
             self.users.world.network.limit_to_supported_distance();
             failed = self.update_everywhere();
         }
-        if !failed.is_empty() && self.users.groups.has_visitor_voted(&self.users.world, self.seeds.len()) {
+        if !failed.is_empty() && self.users.groups.has_diskless_voter(&self.users.world) {
             self.follow_remedy(&failed);
             failed = self.update_everywhere();
         }

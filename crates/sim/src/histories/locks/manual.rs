@@ -62,12 +62,12 @@ pub(super) fn repeat_command(c: &mut Cluster) {
     }
 }
 
-/// Locks have not resumed although all hosts are back. Only a lost disk, a visitor's vote or a crash before the first
+/// Locks have not resumed although all hosts are back. Only a lost disk, a voter without a disk or a crash before the first
 /// term was saved may cause that. Each waiting member must then report an error, and the command that one of them
 /// names must grant all of `waits`.
 pub(super) fn follow_remedy(c: &mut Cluster, waits: &mut BTreeSet<(usize, u64)>) -> Result<(), String> {
     let is_saved = (0..c.servers).any(|host| has_saved_term(&c.world, host));
-    if is_saved && !c.has_lost_disk && !c.groups.has_visitor_voted(&c.world, c.servers) {
+    if is_saved && !c.has_lost_disk && !c.groups.has_diskless_voter(&c.world) {
         return Err("no lock within 90 s, although all directories are back,".to_owned());
     }
     let remedy_of = |(host, _): &(usize, u64)| Some((*host, Remedy::of(&c.world, *host)?));

@@ -61,10 +61,6 @@ impl Forming {
         for terms in saved_terms.chain(&own).chain(self.saved_term.newest()) {
             self.last_voters.add_terms(terms);
         }
-        // A process with automatic bootstrap may have started a group that it had not saved yet.
-        if !cx.view.config.locks.is_bootstrap_manual {
-            return;
-        }
         let me = cx.view.roster.my_id();
         // Early releases saved a vote without its terms, so it may hide a later one.
         let complete = saved.iter().filter(|instance| instance.terms.is_some() || instance.vote.group == 0);

@@ -120,18 +120,37 @@ fn the_command_leaves_the_next_group_to_the_directories() {
 
 /// Each restart draws new IDs, because the member with the smallest one has priority in a bootstrap.
 #[test]
-fn the_advised_command_ends_a_restart_during_the_switch_to_manual() {
+fn locks_resume_after_a_restart_during_the_switch_to_manual() {
     let mut world = bootstrapped_with(&config());
     for _ in 0..6 {
         world.boot_manual(&[0, 1]);
         world.boot(&[2], &SEEDS);
-        world.command(2, |g, now| g.lock(now, 7, secs(600))).unwrap();
-        world.run(secs(12));
-        assert!(world.advice(0).ends_with("`hearsay force-leave m2`"), "{}", world.advice(0));
-        world.give_up(0, &["m2"]);
-        assert!(world.locks(0, secs(20)));
+        assert!(world.locks(2, secs(20)));
         world.run(secs(10));
     }
+}
+
+/// The job passes the mode to the servers, so their directories must count.
+#[test]
+fn servers_that_restart_without_the_option_resume_beside_a_job_that_has_adopted_it() {
+    let mut world = bootstrapped();
+    world.boot_diskless(JOB, job(), &SEEDS);
+    world.crash_servers(JOB);
+    world.run(secs(5));
+    world.boot(&SEEDS, &SEEDS);
+    assert!(world.locks(0, secs(20)));
+}
+
+#[test]
+fn a_call_counts_as_stalled_after_ten_seconds_and_not_long_after_it_has_failed() {
+    let mut world = hosts(3, true);
+    world.boot_manual(&SEEDS);
+    world.command(0, |g, now| g.lock(now, 1, secs(15))).unwrap();
+    let is_stalled = [5, 7, 20].map(|seconds| {
+        world.run(secs(seconds));
+        world.hosts[0].gossip.has_stalled_call(world.now_of(0))
+    });
+    assert_eq!(is_stalled, [false, true, false]);
 }
 
 #[test]

@@ -224,17 +224,6 @@ fn a_resumed_group_waits_for_the_lease_of_a_holder_that_has_outlived_all_voters(
     assert!(!world.hosts[3].gossip.holds_lock(world.now_of(3), held));
 }
 
-/// It reports its directory only among weaker evidence, in SAVED_TERM.
-#[test]
-fn a_member_with_automatic_bootstrap_proves_nothing_and_starts_nothing() {
-    let mut world = bootstrapped();
-    world.boot_manual(&[0, 1]);
-    world.boot(&[2], &SEEDS);
-    assert!(!world.locks(2, secs(12)) && !world.locks(0, secs(12)));
-    world.boot_manual(&[2]);
-    assert!(world.locks(0, secs(15)));
-}
-
 #[test]
 fn only_the_holder_of_a_directory_can_vouch_for_it() {
     let mut world = bootstrapped();
