@@ -73,7 +73,7 @@ export type ClusterEvents = {
   declaredDead: [self: Member]
   /** A member's tags or address have changed. */
   memberUpdated: [member: Member]
-  /** A network partition has healed, and the states of both sides have merged. */
+  /** A partition has healed, and this member has the other side's writes, or has stopped waiting for them. */
   partitionHealed: [healed: PartitionHealed]
   /** This member has joined and received the cluster's state. Emitted once. */
   ready: [self: Member]

@@ -60,7 +60,7 @@ struct Source {
     standing: Standing,
     /// Whether this source has yet to acknowledge the heartbeat of a comparison.
     is_queried: bool,
-    /// When the first such heartbeat was sent since this source's last datagram.
+    /// When the first comparison with any source was sent since this source's last datagram.
     silent_since: Option<Mono>,
 }
 
@@ -259,12 +259,15 @@ impl CatchUp {
         }
         self.compare_at = now + rng.jitter(self.crowd_interval(members).max(COMPARISON_INTERVAL_MIN), 0.1);
         self.give_up_silent_sources(now);
+        // One comparison tests all sources. Otherwise a side that vanishes again would be given up member by member.
+        for source in self.sources.values_mut() {
+            source.silent_since.get_or_insert(now);
+        }
         let best = self.best_standing()?;
         let count = self.sources.values().filter(|source| source.standing == best).count();
         let (id, source) =
             self.sources.iter_mut().filter(|(_, source)| source.standing == best).nth(rng.below(count))?;
         source.is_queried = true;
-        source.silent_since.get_or_insert(now);
         Some(*id)
     }
 
@@ -355,6 +358,20 @@ mod tests {
         assert!(is_given_up(|_, _| {}));
         assert!(!is_given_up(|catch_up, _| catch_up.record_heard(SOURCE)));
         assert!(!is_given_up(|catch_up, now| catch_up.record_entry(now, Second(90))));
+    }
+
+    #[test]
+    fn many_sources_are_given_up_together_unless_they_respond_to_comparisons() {
+        let is_given_up = |responds: bool| {
+            let (mut catch_up, mut rng) = (waiting(40), Rng::from_number(1));
+            (10..30).for_each(|id| catch_up.add_source(at(0), MemberId(id), 40, &mut rng));
+            for second in 2..=if responds { 25 } else { 7 } {
+                let queried = catch_up.take_due_comparison(at(second), 40, &mut rng);
+                queried.into_iter().filter(|_| responds).for_each(|id| catch_up.record_heard(id));
+            }
+            finishes(catch_up, 26, NEIGHBOUR) == (true, true)
+        };
+        assert!(is_given_up(false) && !is_given_up(true));
     }
 
     #[test]
