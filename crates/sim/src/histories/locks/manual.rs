@@ -7,7 +7,7 @@ use hearsay_proto::rng::Rng;
 
 use super::cluster::Cluster;
 use super::history::{await_grants, lock_between};
-use crate::histories::groups::has_saved_term;
+use crate::histories::groups::lacks_saved_voter;
 use crate::histories::operator::{Operator, repeat_bootstrap};
 use crate::histories::remedy::Remedy;
 use crate::histories::visitors;
@@ -62,12 +62,11 @@ pub(super) fn repeat_command(c: &mut Cluster) {
     }
 }
 
-/// Locks have not resumed although all hosts are back. Only a lost disk, a voter without a disk or a crash before the first
-/// term was saved may cause that. Each waiting member must then report an error, and the command that one of them
-/// names must grant all of `waits`.
+/// Locks have not resumed although all hosts are back. Only a lost disk, a voter without a disk or a voter's crash
+/// before its first write may cause that. Each waiting member must then report an error, and the command that one of
+/// them names must grant all of `waits`.
 pub(super) fn follow_remedy(c: &mut Cluster, waits: &mut BTreeSet<(usize, u64)>) -> Result<(), String> {
-    let is_saved = (0..c.servers).any(|host| has_saved_term(&c.world, host));
-    if is_saved && !c.has_lost_disk && !c.groups.has_diskless_voter(&c.world) {
+    if !lacks_saved_voter(&c.world) && !c.has_lost_disk && !c.groups.has_diskless_voter(&c.world) {
         return Err("no lock within 90 s, although all directories are back,".to_owned());
     }
     let remedy_of = |(host, _): &(usize, u64)| Some((*host, Remedy::of(&c.world, *host)?));
