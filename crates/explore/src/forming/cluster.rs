@@ -236,9 +236,9 @@ impl Cluster {
         Now { mono: self.now, wall: Wall(EPOCH_MS + self.now.0 / 1_000_000) }
     }
 
-    /// The address of the latest process of a host.
+    /// The address of the latest process of a host, or of its first one if none has started yet.
     fn address(&self, at: usize) -> SocketAddr {
-        self.deployment.address(at, self.hosts[at].ids.len() as u8 - 1)
+        self.deployment.address(at, (self.hosts[at].ids.len() as u8).saturating_sub(1))
     }
 
     fn look_up_seeds(&self, at: usize) -> Vec<Seed> {
