@@ -245,17 +245,12 @@ fn only_the_switches_let_a_closed_port_or_an_address_stand_in_for_a_directory() 
 }
 
 #[test]
-fn each_remedy_ends_the_wait_for_a_directory() {
-    let lose = || {
-        let mut deployment = cluster(3, manual(Config::lan()));
-        (0..3).for_each(|host| deployment.users.world.vanish(host));
-        (0..2).for_each(|host| deployment.start(host));
-        assert!(!locks(&mut deployment, 1, 15));
-        deployment
-    };
-    let mut deployment = lose();
+fn a_recovery_ends_the_wait_for_a_directory_and_a_bootstrap_does_not() {
+    let mut deployment = cluster(3, manual(Config::lan()));
+    (0..3).for_each(|host| deployment.users.world.vanish(host));
+    (0..2).for_each(|host| deployment.start(host));
+    assert!(!locks(&mut deployment, 1, 15));
+    let permit = deployment.users.world.command(0, |gossip, now| gossip.permit_bootstrap(now, SECOND * 15));
+    assert!(matches!(permit, Some(Err(_))) && !locks(&mut deployment, 0, 15));
     assert!(operate(&mut deployment.users, &[0]) && locks(&mut deployment, 1, 15));
-    let mut deployment = lose();
-    deployment.users.world.command(0, |gossip, now| gossip.permit_bootstrap(now, SECOND * 15));
-    assert!(locks(&mut deployment, 0, 15));
 }
