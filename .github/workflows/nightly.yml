@@ -230,7 +230,7 @@ jobs:
           without starts present vouched
           without leaves handover
           without meetings ranking
-          without messages retention numbers repair bound farewell
+          without messages retention numbers repair bound farewell refusals
           without atomic held-write fence all-live quorum held-confirm read reserve write-back resume
           without locks collect tokens only-told keep-own new-tokens
           without 'locks --only foundings' probation

@@ -1,8 +1,10 @@
 //! Rules that a trial can break, to show that its checks notice it.
 
+use hearsay_messages::REQUEST_TOPIC;
 use hearsay_proto::Gossip;
 use hearsay_proto::member::{Liveness, MemberId};
 use hearsay_proto::messenger_interface::ToEngine;
+use hearsay_proto::wire::Message;
 
 use super::World;
 
@@ -24,8 +26,8 @@ pub enum Broken {
     Mail,
     /// Members leave before the others have their broadcasts, and nobody hears how far their logs went.
     Farewell,
-    /// Members that have told of their leave write to no stream any more, so they do not refuse the requests
-    /// that come meanwhile.
+    /// Members that have announced their leave reject no request any more, neither on a stream nor by
+    /// datagram.
     Refusals,
 }
 
@@ -43,12 +45,17 @@ impl Broken {
 }
 
 impl World {
-    /// Whether the broken rule keeps this wish of the messenger from the state machine.
-    pub(super) fn drops_wish(&self, wish: &ToEngine) -> bool {
-        matches!(
-            (self.broken, wish),
-            (Some(Broken::Farewell), ToEngine::Draining(_)) | (Some(Broken::Refusals), ToEngine::Busy(_))
-        )
+    /// Whether the broken rule keeps this wish of a host's messenger from the state machine.
+    pub(super) fn drops_wish(&self, host: usize, wish: &ToEngine) -> bool {
+        match (self.broken, wish) {
+            (Some(Broken::Farewell), ToEngine::Draining(_)) | (Some(Broken::Refusals), ToEngine::Busy(_)) => {
+                true
+            }
+            (Some(Broken::Refusals), ToEngine::Send { message: Message::Direct { topic, .. }, .. }) => {
+                &**topic == REQUEST_TOPIC && self.has_announced_leave(host)
+            }
+            _ => false,
+        }
     }
 
     /// Whether it keeps this datagram from the messenger of a host.
@@ -63,7 +70,10 @@ impl World {
 
     /// Whether it keeps a host from writing to its streams.
     pub(super) fn drops_frames(&self, host: usize) -> bool {
-        let has_left = |gossip: &Gossip| gossip.me().is_some_and(|me| me.liveness == Liveness::Left);
-        self.broken == Some(Broken::Refusals) && self.gossip(host).is_some_and(has_left)
+        self.broken == Some(Broken::Refusals) && self.has_announced_leave(host)
+    }
+
+    fn has_announced_leave(&self, host: usize) -> bool {
+        self.gossip(host).and_then(Gossip::me).is_some_and(|me| me.liveness == Liveness::Left)
     }
 }

@@ -36,6 +36,7 @@ fn a_broken_rule_is_noticed() {
         (Broken::Numbers, None),
         (Broken::Repair, None),
         (Broken::Mail, None),
+        (Broken::Refusals, None),
         (Broken::Judging, Some(12)),
     ] {
         let options = Options { broken: Some(broken), members, ..Options::default() };

@@ -183,7 +183,7 @@ impl World {
             }
         }
         for wanted in for_engine {
-            if !self.drops_wish(&wanted) {
+            if !self.drops_wish(host, &wanted) {
                 self.with(host, |g, now| g.handle_messenger(now, wanted));
             }
         }
