@@ -76,11 +76,6 @@ impl Checker {
         self.audit_every = steps.max(AUDIT_EVERY);
     }
 
-    /// Lets a host send this many bytes in one second, instead of 1.3 times the bandwidth limit.
-    pub fn allow_bytes_per_second(&mut self, bytes: u64) {
-        self.second_bytes_max = bytes;
-    }
-
     /// Records a violation.
     pub fn fail(&mut self, what: String) {
         if self.failures.len() < 100 {

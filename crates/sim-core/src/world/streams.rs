@@ -20,8 +20,10 @@ const RETRANSMIT: Duration = Duration::from_millis(200);
 const SEGMENT_BYTES: usize = 1_400;
 /// Bytes of TCP and IP headers for each segment.
 const SEGMENT_OVERHEAD: usize = 52;
-/// Wire number of the message PAGE, by which a newcomer copies the state.
+/// Wire numbers of the messages by which a newcomer downloads the state.
+const PULL: u8 = 13;
 const PAGE: u8 = 14;
+const COVERAGE: u8 = 91;
 
 /// One end of a connection.
 #[derive(Clone, Copy)]
@@ -34,6 +36,8 @@ pub(super) struct End {
     pub free_at: Mono,
     /// When the last frame of this end arrives. A later frame may not arrive before it.
     pub arrives_at: Mono,
+    /// The other end has requested a download, and this one has sent no page yet.
+    owes_first_page: bool,
 }
 
 pub(super) struct Conn {
@@ -70,7 +74,15 @@ impl World {
         let odd = StreamId(conn as u64 * 2 + 3);
         let ends = [(from, stream), (target, odd)].map(|(host, stream)| {
             let runs = self.hosts[host].runs;
-            End { host, runs, stream, open: true, free_at: Mono(0), arrives_at: Mono(0) }
+            End {
+                host,
+                runs,
+                stream,
+                open: true,
+                free_at: Mono(0),
+                arrives_at: Mono(0),
+                owes_first_page: false,
+            }
         });
         self.conns.push(Conn { ends, frames: Default::default() });
         self.by_stream.insert((from, stream), (conn, true));
@@ -81,9 +93,8 @@ impl World {
     }
 
     pub(super) fn send_frame(&mut self, host: usize, stream: StreamId, plain: &[u8]) {
-        // Pages, by which newcomers copy the state, have their own limit. So have all frames if there are
-        // bulk transfers.
-        let has_own_rate = plain.get(HEADER_BYTES) == Some(&PAGE) || self.config.bulk_rate().is_some();
+        // A download has its own limit. So have all frames if there are bulk transfers.
+        let has_own_rate = self.advance_download(host, stream, plain) || self.config.bulk_rate().is_some();
         self.count_frame(host, plain.len(), has_own_rate);
         let Some(&(conn, forward)) = self.by_stream.get(&(host, stream)) else { return };
         let peer = self.conns[conn].ends[usize::from(forward)].host;
@@ -99,6 +110,23 @@ impl World {
         self.queue.push(free, SimEvent::Writable { conn, forward });
         self.conns[conn].frames[usize::from(!forward)].push_back(bytes);
         self.queue.push(arrives, SimEvent::Frame { conn, forward });
+    }
+
+    /// Follows a download through the frames that its source sends. Returns whether this frame is part of
+    /// one: a page, or the coverage that precedes the first page.
+    fn advance_download(&mut self, host: usize, stream: StreamId, plain: &[u8]) -> bool {
+        let kind = plain.get(HEADER_BYTES).copied();
+        let Some(&(conn, forward)) = self.by_stream.get(&(host, stream)) else { return kind == Some(PAGE) };
+        let own = &mut self.conns[conn].ends[usize::from(!forward)];
+        match kind {
+            Some(PAGE) => {
+                own.owes_first_page = false;
+                true
+            }
+            // Otherwise it answers a poll, within the limit of all other traffic.
+            Some(COVERAGE) => own.owes_first_page,
+            _ => false,
+        }
     }
 
     /// Draws the time that a frame needs to its receiver, with the repetition of lost segments, but without
@@ -138,6 +166,8 @@ impl World {
             self.queue.push(later, SimEvent::Closed { conn, forward: !forward });
         } else if end.open && self.hosts[end.host].runs == end.runs {
             self.hosts[end.host].received_bytes += bytes.len() as u64;
+            self.conns[conn].ends[usize::from(forward)].owes_first_page |=
+                bytes.get(HEADER_BYTES) == Some(&PULL);
             self.with(end.host, |g, now| g.handle_frame(now, end.stream, &bytes));
         }
     }

@@ -1,5 +1,5 @@
 //! Tests the bandwidth limit: no member may send more than 1.3 times the limit in any second, also with
-//! bursts and large records. Only a restart of all members has a higher bound.
+//! bursts and large records.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -84,22 +84,16 @@ fn members_that_restart_together_stay_within_a_small_budget() {
     // All 55 members of this case restart in the same instant, from their disks. Their handshakes use up
     // the rate and the burst of the first seed, which must still compare its entries with them.
     let mut case = crate::histories::swarm::draw(32_002_766);
-    // Heartbeats, handshakes and the guaranteed share of large records overdraw the budget, so single seeds
-    // exceed the bound of the other tests (`T14`).
-    let bytes_max = case.bytes_per_second * 145 / 100;
-    let mut busiest_seconds = Vec::new();
+    let mut most = 0;
     for seed in 0..10 {
         case.seed = seed;
-        let mut world = case.play_prepared(|world| world.checker.allow_bytes_per_second(bytes_max));
+        let mut world = case.play(None);
         world.run(Duration::from_secs(5));
-        assert!(world.checker.failures.is_empty(), "seed {seed}: {:?}", world.checker.failures);
-        busiest_seconds.push(busiest(&world));
+        println!("seed {seed}: busiest second {} of {}", busiest(&world), case.bytes_per_second);
+        kept(&world, case.bytes_per_second);
+        most = most.max(busiest(&world));
     }
-    println!("busiest seconds {busiest_seconds:?} of {}", case.bytes_per_second);
-    busiest_seconds.sort_unstable();
-    let (median, most) = (busiest_seconds[5], busiest_seconds[9]);
-    assert!(median <= case.bytes_per_second * 13 / 10 && most <= bytes_max, "{busiest_seconds:?}");
-    assert!(most > case.bytes_per_second * 6 / 5, "the case no longer exhausts the budget");
+    assert!(most > case.bytes_per_second * 11 / 10, "the case no longer exhausts the budget");
 }
 
 #[test]

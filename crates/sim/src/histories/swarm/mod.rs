@@ -139,12 +139,7 @@ impl Case {
     /// The world of this case after its faults were cleared, with no process of a member that left. Prints
     /// what the host `traced` does.
     pub fn play(&self, traced: Option<usize>) -> World {
-        self.play_prepared(|world| traced.into_iter().for_each(|host| world.watch(host)))
-    }
-
-    /// Like [`Case::play`], but `prepare` changes the world before its first member starts.
-    pub fn play_prepared(&self, prepare: impl FnOnce(&mut World)) -> World {
-        let mut world = self.start(prepare);
+        let mut world = self.start(|world| traced.into_iter().for_each(|host| world.watch(host)));
         let mut schedule = self.schedule.clone();
         for timed in &self.schedule {
             if let Fault::Leave { host } = timed.fault {
