@@ -76,9 +76,7 @@ test.serial('locking a key that the member already holds times out with an expla
   // The answer to the first request of a member does not name the holder.
   await b.lock('other', { timeoutMs })
   await a.lock('key', async () => {
-    // A waiting member sends a heartbeat every 2 s. A timeout while one is in flight does not name the holder.
-    const betweenHeartbeats = { timeoutMs: OUTLASTS_STALL_MS + 1_000 }
-    const refusal = (member: Cluster) => t.throwsAsync(member.lock('key', betweenHeartbeats))
+    const refusal = (member: Cluster) => t.throwsAsync(member.lock('key', { timeoutMs: OUTLASTS_STALL_MS }))
     const [again, other] = await Promise.all([refusal(a), refusal(b)])
     t.is(
       again?.message,

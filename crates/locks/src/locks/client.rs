@@ -301,11 +301,15 @@ impl Locks {
         coordinator.map_or(RoundTrip::NEAR, |id| self.round_trips.to(id))
     }
 
+    /// When the coordinator counts as silent, unless it responds.
+    fn response_overdue_at(&self) -> Time {
+        let Some(since) = self.client.unanswered_since else { return Time::MAX };
+        since + self.coordinator_round_trip().timeout_micros(COORDINATOR_SILENCE_TIMEOUT, 2)
+    }
+
     /// When to report the coordinator to the voters, unless it responds.
     fn silence_report_at(&self) -> Time {
-        let Some(since) = self.client.unanswered_since else { return Time::MAX };
-        let timeout = self.coordinator_round_trip().timeout_micros(COORDINATOR_SILENCE_TIMEOUT, 2);
-        (since + timeout).max(self.client.silence_reported_at + COORDINATOR_SILENCE_TIMEOUT)
+        self.response_overdue_at().max(self.client.silence_reported_at + COORDINATOR_SILENCE_TIMEOUT)
     }
 
     pub(super) fn tick_client(&mut self) {
@@ -315,7 +319,7 @@ impl Locks {
             let request = self.client.requests.all.get(&id);
             let queued = request.is_some_and(|r| r.state == RequestState::Waiting { queued: true });
             let holder = request.and_then(|r| r.holder);
-            let answers = queued && self.client.unanswered_since.is_none() && self.term.is_some();
+            let answers = queued && self.now < self.response_overdue_at() && self.term.is_some();
             let is_held = answers && (holder.is_some() || self.can_grant());
             self.refuse_request(id, if is_held { Refusal::Held(holder) } else { Refusal::NoQuorum });
         }

@@ -16,4 +16,5 @@ mod presumed;
 mod removal;
 mod stale;
 mod succession;
+mod timeouts;
 mod voters;
