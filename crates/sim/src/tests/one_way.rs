@@ -9,8 +9,8 @@ use crate::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn cluster(members: usize) -> World {
-    let mut world = World::new(1, members, Config::lan());
+fn cluster(seed: u64, members: usize) -> World {
+    let mut world = World::new(seed, members, Config::lan());
     world.locks = true;
     world.start_all(SECOND);
     world.command(0, |gossip, now| gossip.lock(now, 1, SECOND * 10));
@@ -25,20 +25,42 @@ fn reporting(world: &World, matches: impl Fn(&HealthSignals) -> bool) -> Vec<usi
     members.map(|(host, _)| host).collect()
 }
 
+fn isolated(world: &World) -> Vec<usize> {
+    reporting(world, |signals| signals.silence.is_some())
+}
+
 #[test]
 fn a_member_that_can_receive_but_not_send_is_isolated() {
-    for (members, mute) in [(3, 0), (3, 1), (3, 2), (5, 4), (12, 0), (12, 7)] {
-        let mut world = cluster(members);
-        let isolated = |world: &World| reporting(world, |signals| signals.silence.is_some());
-        world.network.mute(mute);
-        world.run(SECOND * 20);
-        for second in 0..150 {
-            assert_eq!(isolated(&world), [mute], "{members} members, second {second}");
-            world.run(SECOND);
+    for seed in 0..10 {
+        for (members, mute) in [(3, 0), (3, 1), (3, 2), (5, 4), (12, 0), (12, 7)] {
+            let mut world = cluster(seed, members);
+            world.network.mute(mute);
+            world.run(SECOND * 20);
+            for second in 0..150 {
+                assert_eq!(isolated(&world), [mute], "seed {seed}, {members} members, second {second}");
+                world.run(SECOND);
+            }
+            world.network.heal();
+            world.run(SECOND * 10);
+            assert_eq!(isolated(&world), [0; 0], "seed {seed}, {members} members");
         }
+    }
+}
+
+#[test]
+fn an_isolation_lasts_until_the_member_can_send_again() {
+    for can_send in [false, true] {
+        let mut world = cluster(1, 3);
+        world.network.partition(|host| u32::from(host == 2));
+        world.run(SECOND * 40);
         world.network.heal();
-        world.run(SECOND * 10);
-        assert_eq!(isolated(&world), [0; 0], "{members} members");
+        if !can_send {
+            world.network.mute(2);
+        }
+        let has_peers = |world: &World| reporting(world, |signals| signals.others == 2).contains(&2);
+        assert!(world.run_until(SECOND * 60, SECOND / 100, has_peers).is_some());
+        world.run(SECOND);
+        assert_eq!(isolated(&world).contains(&2), !can_send);
     }
 }
 
@@ -46,7 +68,7 @@ fn a_member_that_can_receive_but_not_send_is_isolated() {
 fn both_ends_report_a_link_that_fails_in_one_direction() {
     for (from, to) in (0..4).flat_map(|from| (0..4).map(move |to| (from, to))).filter(|(from, to)| from != to)
     {
-        let mut world = cluster(4);
+        let mut world = cluster(1, 4);
         let ends = |world: &World| reporting(world, |signals| !signals.unreachable.is_empty());
         world.network.cut(from, to);
         world.run(SECOND * 20);

@@ -57,12 +57,18 @@ impl Detector {
         let since = self.answered_at.max(since);
         let since = self.unanswered_since(now).map_or(since, |earlier| earlier.min(since));
         let at = since.max(self.isolation.last_exit_at) + self.config.patience + self.extra_patience();
-        match self.isolation.last_revert {
-            Some((reverted_at, answers)) if answers == self.answers => {
-                at.max(reverted_at + UNANSWERED_REVERT_DELAY)
-            }
-            _ => at,
-        }
+        self.unanswered_revert_at().map_or(at, |reverted_at| at.max(reverted_at + UNANSWERED_REVERT_DELAY))
+    }
+
+    /// When local deaths were last reverted, if no member has responded since.
+    fn unanswered_revert_at(&self) -> Option<Mono> {
+        self.isolation.last_revert.filter(|(_, answers)| *answers == self.answers).map(|(at, _)| at)
+    }
+
+    /// How long no member has responded, if that has lasted through local deaths and their revert. The datagram that
+    /// reverted them does not show that this member can send.
+    pub fn unanswered_through_revert(&self, now: Mono) -> Option<Duration> {
+        self.unanswered_revert_at().filter(|_| self.running).map(|_| now - self.answered_at)
     }
 
     /// Whether peers have died locally, and still no member answers.
