@@ -120,11 +120,12 @@ fn a_burst_beyond_the_hot_list_is_counted_told_and_arrives_by_repair() {
     kept(&world, SMALL);
 }
 
-#[test]
-fn writes_beyond_what_the_budget_carries_are_told_so_and_others_never() {
+/// Ten members write below the limit, and then above it. Returns how many of the last 120 and 3,000 writes of
+/// these phases were backlogged.
+fn backlogged_writes(seed: u64) -> [usize; 2] {
     const MEMBERS: usize = 10;
     let config = Config { bytes_per_second_max: 60_000, ..Config::lan() };
-    let mut world = World::new(5, MEMBERS, config);
+    let mut world = World::new(seed, MEMBERS, config);
     world.checker.audit_every_steps(10_000);
     world.start_whole(MEMBERS);
     world.run(Duration::from_secs(5));
@@ -145,12 +146,20 @@ fn writes_beyond_what_the_budget_carries_are_told_so_and_others_never() {
             world.run(Duration::from_secs(1) / per_second as u32);
         }
     }
-    println!("told: {} of 120 at a quarter of the budget, {} of 3000 at six times", told[0], told[1]);
-    assert!(told[0] == 0 && told[1] >= 2_700, "{told:?}");
     let arrived = |w: &World| w.up().all(|h| w.gossip(h).is_some_and(|g| g.len() == written));
     let all = world.run_until(Duration::from_secs(180), Duration::from_millis(100), arrived);
-    assert!(all.is_some(), "nothing is lost for ever");
+    assert!(all.is_some(), "seed {seed}: nothing is lost for ever");
     kept(&world, 60_000);
+    told
+}
+
+#[test]
+fn writes_beyond_what_the_budget_carries_are_told_so_and_others_never() {
+    let told: Vec<[usize; 2]> = (0..5).map(backlogged_writes).collect();
+    assert!(told.iter().all(|[below, _]| *below == 0), "{told:?}");
+    // In a single run, one or two members may still send their own writes in time.
+    let above: usize = told.iter().map(|[_, above]| above).sum();
+    assert!(above >= told.len() * 2_700, "{told:?}");
 }
 
 #[test]
