@@ -2,8 +2,8 @@
 // The ava configuration of every tier, of the workflows and of plain `npx ava`.
 import { availableParallelism } from 'node:os'
 
-/** The files that take minutes. They start first, so that the short files run beside them. */
-const LONG = /[\\/](netns|quorum|quorum-faults|regions|idle|trials|scenes|page|install)\.spec\./
+/** The files that take a minute or more. They start first, so that the short files run beside them. */
+const LONG = /[\\/](netns|quorum|quorum-faults|regions|idle|trials|scenes|page|install|lock|keys)\.spec\./
 
 /** @type {(file: string) => number} */
 const rank = (file) => (LONG.test(file) ? 0 : 1)
