@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'ava'
+import { nativeOf } from '../../ts/addon/natives.js'
 import type { Cluster, Problem } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { hearsay } from '../support/cli.js'
@@ -74,6 +75,8 @@ onTerminal('on a terminal, force-leave asks before it removes a voter that may b
 test.serial('a voter that was seen to exit is removed without a warning', async (t) => {
   const { members, first, env, lockWarnings } = await startVoters()
   t.teardown(() => members.stopAll())
+  // An exit has witnesses only once the liveness connections are open.
+  await until(() => members.clusters.every((cluster) => nativeOf(cluster).connectedPeerCount() === 4))
   await members.kill(4)
   await until(() => deaths(first)[0]?.message.endsWith('its process exited'), { everyMs: 50 })
   t.like(await hearsay(['force-leave', 'm4'], env), { code: 0, stderr: '' })
