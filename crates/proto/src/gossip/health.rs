@@ -97,7 +97,7 @@ impl Gossip {
         let silence = self
             .detector
             .isolated_for(now)
-            .or_else(|| self.detector.unanswered_through_revert(now.mono))
+            .max(self.detector.unanswered_through_revert(now.mono))
             .filter(|_| may_be_running() && !self.detector.was_recently_alone(now.mono));
         let health = &self.health;
         let findings = health.reports.findings(now, &self.roster, |at| health.is_unjoinable(now.mono, at));

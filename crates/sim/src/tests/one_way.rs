@@ -49,8 +49,8 @@ fn a_member_that_can_receive_but_not_send_is_isolated() {
 
 #[test]
 fn an_isolation_lasts_until_the_member_can_send_again() {
-    for can_send in [false, true] {
-        let mut world = cluster(1, 3);
+    for (seed, can_send) in (0..10).flat_map(|seed| [(seed, false), (seed, true)]) {
+        let mut world = cluster(seed, 3);
         world.network.partition(|host| u32::from(host == 2));
         world.run(SECOND * 40);
         world.network.heal();
@@ -60,7 +60,11 @@ fn an_isolation_lasts_until_the_member_can_send_again() {
         let has_peers = |world: &World| reporting(world, |signals| signals.others == 2).contains(&2);
         assert!(world.run_until(SECOND * 60, SECOND / 100, has_peers).is_some());
         world.run(SECOND);
-        assert_eq!(isolated(&world).contains(&2), !can_send);
+        for _ in 0..10 {
+            let silence = world.gossip(2).and_then(|gossip| gossip.health_signals(world.clock(2)).silence);
+            assert_eq!(silence.map(|time| time > SECOND * 40), (!can_send).then_some(true), "seed {seed}");
+            world.run(SECOND);
+        }
     }
 }
 
