@@ -156,8 +156,8 @@ fn backlogged_writes(seed: u64) -> [usize; 2] {
 #[test]
 fn writes_beyond_what_the_budget_carries_are_told_so_and_others_never() {
     let told: Vec<[usize; 2]> = (0..5).map(backlogged_writes).collect();
-    assert!(told.iter().all(|[below, _]| *below == 0), "{told:?}");
-    // In a single run, one or two members may still send their own writes in time.
+    // In a single run, a few members may still send their own writes in time.
+    assert!(told.iter().all(|[below, above]| *below == 0 && *above >= 2_100), "{told:?}");
     let above: usize = told.iter().map(|[_, above]| above).sum();
     assert!(above >= told.len() * 2_700, "{told:?}");
 }
