@@ -18,8 +18,8 @@ use crate::time::Now;
 /// The current health signals. A field is empty, `None` or zero if it has nothing to report.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct HealthSignals {
-    /// How long this member has heard from no peer. Set only after a long silence, and only if some peer may
-    /// still be running.
+    /// How long this member has received nothing, or no response, from any peer. Set only after a long silence,
+    /// and only if some peer may still be running.
     pub silence: Option<Duration>,
     /// The number of live peers.
     pub others: usize,

@@ -65,8 +65,8 @@ impl Detector {
         self.isolation.last_revert.filter(|(_, answers)| *answers == self.answers).map(|(at, _)| at)
     }
 
-    /// How long no member has responded, if that has lasted through local deaths and their revert. The datagram that
-    /// reverted them does not show that this member can send.
+    /// The time since the last response, if a datagram has reverted the local deaths but no member has responded yet.
+    /// That datagram shows only that this member can receive, so it may still be unable to send.
     pub fn unanswered_through_revert(&self, now: Mono) -> Option<Duration> {
         self.unanswered_revert_at().filter(|_| self.running).map(|_| now - self.answered_at)
     }
