@@ -192,12 +192,14 @@ pub fn has_saved_term(world: &World, host: usize) -> bool {
     saved_votes(world, host).any(|vote| vote.terms.is_some())
 }
 
-/// Whether the disks lack something that locks need to resume: any term, or the vote of one of the newest voters. A
-/// process that crashes before its first write to disk leaves no vote.
+/// Whether the disks lack something that locks need to resume: any term, or the vote of one of the newest voters that
+/// has exited. A process that crashes before its first write to disk leaves no vote.
 pub fn lacks_saved_voter(world: &World) -> bool {
     let votes = || (0..world.hosts.len()).flat_map(|host| saved_votes(world, host));
     let newest = votes().flat_map(|vote| &vote.terms).max_by_key(|terms| terms.rank());
-    newest.is_none_or(|terms| terms.voters().any(|id| votes().all(|saved| saved.vote.id != id)))
+    let has_exited = |id| world.members().all(|(_, gossip)| gossip.id() != id);
+    let is_unsaved = |id| votes().all(|saved| saved.vote.id != id);
+    newest.is_none_or(|terms| terms.voters().any(|id| has_exited(id) && is_unsaved(id)))
 }
 
 fn running_voters(world: &World, term: &Term) -> usize {
