@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  PREVIOUS_RELEASE: 813efcb23bd75255a1554dafbf317131b723fc19
+  PREVIOUS_RELEASE: f6dd593aaec84071769d82478635fb5237cdcdf1
 
 jobs:
   advisories:
