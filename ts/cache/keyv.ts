@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events'
-import { show } from '../common/check.js'
+import { rejectOptions, show, wrongArgument } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { isHash, nameOf } from '../common/hashed-names.js'
 import { applicationEpochMs, queueMicrotask } from '../common/timers.js'
@@ -52,8 +52,10 @@ export class KeyvStore extends EventEmitter {
   #isKeyv6 = false
 
   /** Creates a store on a cache, or on a function that opens one. The function is called at each use. */
-  constructor(cache: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)) {
+  constructor(cache: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>))
+  constructor(cache: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>), options?: unknown) {
     super()
+    rejectOptions('KeyvStore', options, 'pass `namespace` and `ttl` to Keyv')
     this.#cacheOrOpener = cache
   }
 
@@ -186,9 +188,10 @@ export class KeyvStore extends EventEmitter {
   /** Does nothing, because the cache may have other users. Call the cache's `close` instead. */
   async disconnect(): Promise<void> {}
 
-  /** keyv forwards whatever the application has set. With its memory store, `NaN` never expires. */
+  /** keyv forwards whatever the application has set, also a numeric string. */
   #ttlMsOf(time: unknown): number {
-    const ms = Number(time ?? Number.NaN)
+    const ms = Number(time ?? 0)
+    if (Number.isNaN(ms)) throw wrongArgument('ttl', 'a number of milliseconds, or undefined for none', time)
     if (this.#isKeyv6 && ms > EXPIRY_TIME_MIN) return ms - applicationEpochMs()
     return ms || DEFAULT_TTL_MS
   }

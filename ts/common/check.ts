@@ -87,6 +87,17 @@ export function warnIfOptionsPassed(call: string, options: unknown): void {
   warnOnce(call, () => `${call} takes no options, and ignores ${show(options)}`)
 }
 
+/**
+ * Throws `ERR_HEARSAY_OPTION` if a call that takes no options gets some. `instead` says what the caller can do.
+ *
+ * Other values pass, because `forEach` and `map` add an index and the collection to a callback's arguments.
+ */
+export function rejectOptions(call: string, options: unknown, instead: string = 'remove them'): void {
+  if (options === undefined || Object.prototype.toString.call(options) !== '[object Object]') return
+  if (Object.values(options as object).every((value) => value === undefined)) return
+  throw new HearsayError('ERR_HEARSAY_OPTION', `${call} takes no options, got ${show(options)}: ${instead}`)
+}
+
 /** Builds a validator from a predicate. `must` describes the valid values in the error message. */
 export function only<T>(must: string, accepts: (value: unknown) => boolean): Check<T> {
   return (value, path) => {
@@ -237,4 +248,18 @@ export function object<T extends Shape>(
     return checked as Checked<T>
   }
   return Object.assign(checkObject, { shape })
+}
+
+/**
+ * Returns options whose values the caller validates itself. Throws `ERR_HEARSAY_OPTION` for an option that is
+ * not in `names`, with the suggestions of {@link object}.
+ */
+export function knownOptions<T extends object>(
+  options: T,
+  names: readonly (keyof T & string)[],
+  meant?: Readonly<Record<string, string>>,
+): T {
+  const unchecked: Check<unknown> = (value) => value
+  object(Object.fromEntries(names.map((name) => [name, unchecked])), meant)(options, '')
+  return options
 }

@@ -70,6 +70,19 @@ export const tags: Check<Record<string, string>> = (value, path) => {
   return Object.fromEntries(defined) as Record<string, string>
 }
 
+/** Validates the tags of a filter. An undefined value throws, because omitting it would match too many members. */
+export const filterTags: Check<Record<string, string>> = (value, path) => {
+  const checked = tags(value, path)
+  const unset = Object.keys(value as object).find((name) => !Object.hasOwn(checked, name))
+  if (unset === undefined) return checked
+  throw wrong(
+    `${path}.${unset}`,
+    'a string',
+    undefined,
+    'undefined: set it, or omit the tag to match any value',
+  )
+}
+
 const LIVENESS_VALUES = ['alive', 'suspect', 'dead', 'left'] as const
 
 const liveness: Check<readonly Liveness[]> = (value, path) => {
@@ -78,7 +91,7 @@ const liveness: Check<readonly Liveness[]> = (value, path) => {
   return [oneOf<Liveness | 'all'>('all', ...LIVENESS_VALUES)(value, path) as Liveness]
 }
 
-const memberFilter = object({ liveness, tags })
+const memberFilter = object({ liveness, tags: filterTags })
 
 /** Validates the filter of `members()`. The default matches alive and suspect members with any tags. */
 export function checkMemberFilter(filter: unknown): {

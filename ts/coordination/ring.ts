@@ -6,6 +6,7 @@ import {
   boolean,
   integer,
   object,
+  rejectOptions,
   show,
   string,
   text,
@@ -15,7 +16,7 @@ import {
 } from '../common/check.js'
 import { bindListeners } from '../common/context.js'
 import { attempt, callAddon, fromNative } from '../common/errors.js'
-import { hasTags, type Member, tags } from '../common/member.js'
+import { filterTags, hasTags, type Member } from '../common/member.js'
 import { TAGS_IN_FILTER_HINT } from '../members/filter.js'
 import { binding, type NativeRing, type RingEntry } from '../native.js'
 import { assignKeys, readKeys } from './ring-assign.js'
@@ -25,10 +26,12 @@ import { RingLookup } from './ring-table.js'
 /** `owners` looks up at most this many nodes in TypeScript. For more, a call into the addon is faster. */
 const JS_LOOKUP_OWNERS_MAX = 16
 
+const ASSIGN_OPTIONS_HINT = 'remove them, and set filters and weights when you create the ring'
+
 const ringShape = { virtualNodes: integer(1, 65_536), zoneAware: boolean }
 const hashRingOptions = object(ringShape)
 const clusterRingOptions = object(
-  { ...ringShape, filter: object({ tags }), weightTag: text },
+  { ...ringShape, filter: object({ tags: filterTags }), weightTag: text },
   TAGS_IN_FILTER_HINT,
 )
 
@@ -123,7 +126,9 @@ class Ring {
    * const assigned = ring.assign(['p0', 'p1', 'p2']) // one key for a, and two for b
    * ```
    */
-  assign(keys: Iterable<string>): Map<string, string> {
+  assign(keys: Iterable<string>): Map<string, string>
+  assign(keys: Iterable<string>, options?: unknown): Map<string, string> {
+    rejectOptions('assign', options, ASSIGN_OPTIONS_HINT)
     // Read the keys first, because an iterator can change the ring.
     const list = readKeys(keys)
     return assignKeys(list, this.#currentLookup(), this.#weights)
@@ -262,7 +267,9 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
    * const mine = partitions.filter((key) => assigned.get(key) === cluster.self.name)
    * ```
    */
-  assign(keys: Iterable<string>): Map<string, string> {
+  assign(keys: Iterable<string>): Map<string, string>
+  assign(keys: Iterable<string>, options?: unknown): Map<string, string> {
+    rejectOptions('assign', options, ASSIGN_OPTIONS_HINT)
     return this.#ring.assign(keys)
   }
 

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { writeKeyIgnoringQuota } from '../addon/natives.js'
 import type { Cluster } from '../cluster.js'
 import { beforeLeaving } from '../common/attached.js'
-import { argument, fitsUtf8, integer, object, only, show } from '../common/check.js'
+import { argument, fitsUtf8, integer, object, only, rejectOptions, show } from '../common/check.js'
 import { COUNTERS_NAMESPACE_PREFIX } from '../common/counter-layout.js'
 import { attempt, codeOf, HearsayError, messageOf } from '../common/errors.js'
 import { isAnything } from '../common/shapes.js'
@@ -100,7 +100,8 @@ export class ClusterCounters implements Counters {
     this.#scheduleFold()
   }
 
-  add(key: string, amount: number = 1): void {
+  add(key: string, amount: number = 1, options?: unknown): void {
+    rejectOptions('add', options, 'remove them, and pass `ttlMs` to `counters`')
     const isNew = !this.#pendingAdditions.has(key)
     if (isNew) checkKey(key)
     const added = BigInt(argument(amountCheck, amount, 'amount'))

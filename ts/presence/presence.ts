@@ -1,6 +1,6 @@
 import { untilReady } from '../any-cluster.js'
 import { Backoff } from '../common/backoff.js'
-import { argument, callable } from '../common/check.js'
+import { argument, callable, rejectOptions } from '../common/check.js'
 import type { Clock } from '../common/clock.js'
 import { attempt, codeOf, throwLater } from '../common/errors.js'
 import { classifyFailure } from '../common/peer-failure.js'
@@ -152,7 +152,8 @@ export class ClusterPresence<M> implements Presence<M> {
     this.ready.catch(() => {})
   }
 
-  add(room: string, id: string, meta?: M): Tab<M> {
+  add(room: string, id: string, meta?: M, options?: unknown): Tab<M> {
+    rejectOptions('add', options)
     checkText('a room', room)
     checkText('an id', id)
     const checked = meta === undefined ? undefined : checkMeta(meta)
@@ -162,7 +163,8 @@ export class ClusterPresence<M> implements Presence<M> {
     return new LocalTab(this, entry)
   }
 
-  list(room: string): Person<M>[] {
+  list(room: string, options?: unknown): Person<M>[] {
+    rejectOptions('list', options)
     checkText('a room', room)
     return this.#rooms.list(room)
   }
@@ -178,7 +180,8 @@ export class ClusterPresence<M> implements Presence<M> {
     return this.#rooms.count(room)
   }
 
-  watch(room: string, listener: (changes: Changes<M>) => void): () => void {
+  watch(room: string, listener: (changes: Changes<M>) => void, options?: unknown): () => void {
+    rejectOptions('watch', options, 'remove them, and call the returned function to stop watching')
     checkText('a room', room)
     argument(callable, listener, 'the listener')
     return this.#rooms.watch(room, listener)

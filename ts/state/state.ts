@@ -10,8 +10,8 @@ import {
   integer,
   isThenable,
   object,
+  rejectOptions,
   string,
-  warnIfOptionsPassed,
   wrongArgument,
 } from '../common/check.js'
 import { type Codec, decode, encode, isJsonCodec } from '../common/codec.js'
@@ -29,7 +29,7 @@ import type { KeyOf, KeyUnder, NoSchema, SchemaShape, ValueOf } from '../common/
 import { Stream } from '../common/stream.js'
 import type { Telemetry } from '../common/telemetry.js'
 import { TTL_MAX_MS } from '../common/ttl.js'
-import { type LoopOptions, signal, timeoutMs, type WaitOptions, waitShape } from '../common/wait.js'
+import { type LoopOptions, signal, timeoutMs, type WaitOptions } from '../common/wait.js'
 import type { Lagged } from '../members/events.js'
 import type { NativeCluster } from '../native.js'
 import { ownValue, sharedValue } from './decoded.js'
@@ -194,7 +194,7 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   setDefault<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>): boolean
   setDefault<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>, options?: unknown): boolean {
-    warnIfOptionsPassed('setDefault', options)
+    rejectOptions('setDefault', options, 'remove them, or use `set` for a value that expires')
     const full = this.#fullKey(key)
     const encoded = this.#encode(key, value)
     return this.#callAddon((native) => native.setDefault(full, encoded))
@@ -626,7 +626,7 @@ const deleteOptions = object({ lock })
 const setAndSpreadOptions = object({ ttlMs, ephemeral: boolean, lock, timeoutMs, signal })
 const deleteAndSpreadOptions = object({ lock, timeoutMs, signal })
 const updateOptions = object({
-  ...waitShape,
+  signal,
   timeoutMs: integer(1, 2_147_483_647),
   ttlMs,
   keepTtl: boolean,
