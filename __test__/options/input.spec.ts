@@ -1,11 +1,14 @@
 import { runInThisContext } from 'node:vm'
 import test from 'ava'
+import { KeyvStore } from '../../ts/cache/index.js'
 import { integer } from '../../ts/common/check.js'
 import { encode } from '../../ts/common/codec.js'
 import type { Log } from '../../ts/common/log.js'
-import { Cluster } from '../../ts/index.js'
+import { counters } from '../../ts/counters/index.js'
+import { Cluster, HashRing } from '../../ts/index.js'
 import { checkClusterOptions } from '../../ts/options/check.js'
 import { warnOfMistakes } from '../../ts/options/mistakes.js'
+import { presence } from '../../ts/presence/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { ask, collect, type Line } from '../support/http.js'
 
@@ -26,26 +29,68 @@ test('an object that keeps all its data in private fields is rejected', (t) => {
   t.is(encode('json', 'it', [tick, empty]), '[{},{}]')
 })
 
-test('calls that take no options warn once if they are given some', async (t) => {
-  const warnings: string[] = []
-  const onWarning = ({ message }: Error): void => void warnings.push(message)
-  process.on('warning', onWarning)
-  t.teardown(() => process.off('warning', onWarning))
+test('calls that take no options reject them, but accept the extra arguments of a callback', async (t) => {
   await using tc = await createTestCluster(1)
   const [a] = tc.clusters as [Cluster]
-  type Untyped = Record<string, (...given: unknown[]) => unknown>
-  const [state, cluster] = [a.state as never as Untyped, a as never as Untyped]
-  for (let n = 0; n < 2; n++) {
-    t.true(state.setDefault?.(`k${n}`, 1, { ttlMs: 1_000 }))
-    cluster.broadcast?.('t', 1, { filter: {} })
-    cluster.subscribe?.('t', () => {}, { signal: undefined })
+  const [online, views] = [presence(a), counters(a, 'views')]
+  const calls: [name: string, target: object, ...given: unknown[]][] = [
+    ['setDefault', a.state, 'key', 1],
+    ['broadcast', a, 'topic', 1],
+    ['subscribe', a, 'topic', () => {}],
+    ['assign', a.ring(), ['key']],
+    ['assign', new HashRing(), ['key']],
+    ['add', views, 'key', 1],
+    ['add', online, 'room', 'ada', {}],
+    ['list', online, 'room'],
+    ['watch', online, 'room', () => {}],
+  ]
+  const callWith = ([name, target, ...given]: (typeof calls)[number], last: unknown) =>
+    Reflect.get(target, name).call(target, ...given, last)
+  for (const call of calls) {
+    const message = new RegExp(`^${call[0]} takes no options, got { ttlMs: 5 }: remove them`)
+    t.throws(() => callWith(call, { ttlMs: 5 }), { code: 'ERR_HEARSAY_OPTION', message })
   }
-  await new Promise(setImmediate)
-  const ignored = warnings.filter((text) => text.includes('takes no options, and ignores {'))
-  t.deepEqual(
-    ignored.map((text) => text.split(' ')[0]),
-    ['setDefault', 'broadcast', 'subscribe'],
-  )
+  t.deepEqual([a.state.has('key'), views.get('key'), online.count('room')], [false, 0, 0])
+  t.throws(() => Reflect.construct(KeyvStore, [() => {}, { ttl: 5 }]), { code: 'ERR_HEARSAY_OPTION' })
+  for (const call of calls)
+    for (const extra of [0, ['key'], new Map([[1, 2]]), null, {}, { signal: undefined }])
+      t.notThrows(() => callWith(call, extra))
+})
+
+test('a filter tag that is undefined is rejected, and an omitted one matches every member', async (t) => {
+  await using tc = await createTestCluster(1, { tags: { role: 'db', zone: undefined } })
+  const [a] = tc.clusters as [Cluster]
+  const tags = { role: undefined as never }
+  const calls = [
+    () => a.members({ tags }),
+    () => a.ring({ filter: { tags } }),
+    () => a.lead('task', () => {}, { filter: { tags } }),
+    () => a.query('topic', 1, { filter: { tags } }),
+    () => a.request({ tags }, 'topic'),
+  ]
+  for (const call of calls) {
+    const message = /tags\.role must be a string, got undefined: set it, or omit the tag/
+    await t.throwsAsync(async () => call(), { code: 'ERR_HEARSAY_OPTION', message })
+  }
+  for (const filter of [{}, { tags: undefined }, { tags: {} }]) t.is(a.ring({ filter }).size, 1)
+})
+
+test('a request to a named member explains why it rejects idempotent and prefer', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  a.respond('echo', (payload) => payload)
+  const request = (options: object) => a.request(a.self.name, 'echo', 1, { timeoutMs: 60_000, ...options })
+  for (const [name, value] of Object.entries({ idempotent: true, prefer: 'near' })) {
+    const message = new RegExp(`^request.${name} applies only to a request by tags`)
+    await t.throwsAsync(request({ [name]: value }), { code: 'ERR_HEARSAY_OPTION', message })
+  }
+  for (const idempotent of [false, undefined]) t.is(await request({ idempotent, prefer: undefined }), 1)
+})
+
+test('update rejects the members option, which it cannot honour', async (t) => {
+  await using tc = await createTestCluster(1)
+  const updated = (tc.clusters[0] as Cluster).state.update('key', () => 1, { members: 3 } as never)
+  await t.throwsAsync(updated, { message: /^unknown option members/ })
 })
 
 test('errors explain what is wrong with an address or a number', (t) => {

@@ -467,20 +467,10 @@ test('checkMemberFilter validates the liveness filter', (t) => {
 test('checkWait rejects misspelled options and omits undefined ones', (t) => {
   t.throws(() => checkWait({ timeOut: 2 }, 'send'), { code: O, message: /^unknown option send\.timeOut/ })
   t.deepEqual(checkWait({ timeoutMs: undefined, signal: undefined }, 'send'), {})
-  t.deepEqual(checkMemberFilter({ tags: { role: 'db', zone: undefined } }).tags, { role: 'db' })
 })
 
-test('the members option causes one warning where it has no effect, and is never suggested', async (t) => {
-  const warnings: string[] = []
-  const collect = ({ message }: Error) => warnings.push(message)
-  process.on('warning', collect)
-  t.teardown(() => process.off('warning', collect))
-  for (const members of [3, 4]) t.deepEqual(checkWait({ members }, 'lock'), {})
-  await new Promise(setImmediate)
-  t.deepEqual(
-    warnings.filter((text) => text.includes('lock.members')),
-    ['the option lock.members has no effect'],
-  )
+test('the members option is rejected where it has no effect, and is never suggested', (t) => {
+  t.throws(() => checkWait({ members: 3 }, 'lock'), { code: O, message: /^unknown option lock\.members/ })
   for (const name of ['quorum', 'headers']) {
     t.notRegex(t.throws(() => checkWait({ [name]: 1 }, 'request'), { code: O }).message, /members/)
   }

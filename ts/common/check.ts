@@ -79,15 +79,6 @@ export function warnOnce(subject: string, text: () => string): void {
 }
 
 /**
- * Warns once if options are passed to a call that takes none. They are ignored, because an error would break
- * programs that already pass them.
- */
-export function warnIfOptionsPassed(call: string, options: unknown): void {
-  if (typeof options !== 'object' || options === null) return
-  warnOnce(call, () => `${call} takes no options, and ignores ${show(options)}`)
-}
-
-/**
  * Throws `ERR_HEARSAY_OPTION` if a call that takes no options gets some. `instead` says what the caller can do.
  *
  * Other values pass, because `forEach` and `map` add an index and the collection to a callback's arguments.
@@ -214,12 +205,11 @@ type Checked<T extends Shape> = { [K in keyof T]?: ReturnType<T[K]> }
  * Builds a validator for an options object whose fields are all optional.
  *
  * An unknown field throws an error that suggests valid names. `meant` maps common mistakes to the suggestion
- * for each. Fields in `ignored` have no effect: they are accepted with one warning, and are never suggested.
+ * for each.
  */
 export function object<T extends Shape>(
   shape: T,
   meant: Readonly<Record<string, string>> = {},
-  ignored: Shape = {},
 ): Check<Checked<T>> {
   const checkObject: Check<Checked<T>> = (value, path) => {
     if (typeof value !== 'object' || value === null || Array.isArray(value) || isThenable(value)) {
@@ -229,12 +219,6 @@ export function object<T extends Shape>(
     for (const [name, field] of Object.entries(value)) {
       const fieldPath = path === '' ? name : `${path}.${name}`
       const check = Object.hasOwn(shape, name) ? shape[name] : undefined
-      if (check === undefined && Object.hasOwn(ignored, name)) {
-        if (field === undefined) continue
-        ignored[name]?.(field, fieldPath)
-        warnOnce(fieldPath, () => `the option ${fieldPath} has no effect`)
-        continue
-      }
       if (check === undefined) {
         const prefix = path === '' ? '' : `${path}.`
         const advice = Object.hasOwn(meant, name)

@@ -18,7 +18,7 @@ export const timeoutMs: Check<number> = integer(0, 2_147_483_647)
 export const waitShape = { timeoutMs, signal, members: integer(1, 65_535) }
 
 const waitForMembersOptions = object(waitShape)
-const waitOptions = object({ timeoutMs, signal }, {}, { members: waitShape.members })
+const waitOptions = object({ timeoutMs, signal })
 
 /** Duration and cancellation of a loop over changes or events. */
 export interface LoopOptions {
@@ -37,10 +37,7 @@ export interface Wait {
   signal?: AbortSignal
 }
 
-/**
- * Validates the `timeoutMs` and `signal` options of a call. Unknown options throw, except that `members` only
- * causes a warning, because programs may reuse the options of `ready` for other calls.
- */
+/** Validates the `timeoutMs` and `signal` options of a call. Unknown options throw. */
 export function checkWait(options: unknown, call: string): Wait {
   return waitOptions(options ?? {}, call)
 }

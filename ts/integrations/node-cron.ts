@@ -8,7 +8,7 @@ import { isRunning } from '../addon/natives.js'
 import type { ClusterSource } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { BoundedMap } from '../common/bounded.js'
-import { notPromise } from '../common/check.js'
+import { knownOptions } from '../common/check.js'
 import { codeOf } from '../common/errors.js'
 import { DRAINING_TAG } from '../common/member.js'
 import type { SchemaShape } from '../common/schema.js'
@@ -83,7 +83,7 @@ export function runCoordinator<S extends SchemaShape>(
 ): RunCoordinator {
   checkVersion('node-cron')
   const checked = {
-    ...notPromise(options),
+    ...knownOptions(options, ['minMembers', 'timeoutMs', 'noOverlap']),
     minMembers: Math.ceil(hostNumber(options.minMembers ?? 1, 'minMembers', { min: 1, max: 65_535 })),
     timeoutMs: optionalTimeoutMs(options.timeoutMs, 'timeoutMs'),
   }

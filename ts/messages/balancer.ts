@@ -4,7 +4,7 @@ import { linkedAbortController, offAbort, onAbort } from '../common/abort.js'
 import { boolean, object, oneOf } from '../common/check.js'
 import { AbortError, attempt, fromNative, HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
-import { DRAINING_TAG, hasTags, type Member, tags } from '../common/member.js'
+import { DRAINING_TAG, filterTags, hasTags, type Member } from '../common/member.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import type { Responsiveness } from '../common/responsiveness.js'
 import type { RoundTrips } from '../common/round-trips.js'
@@ -64,7 +64,7 @@ const RETRYABLE_ERRORS: ReadonlySet<string> = new Set([
  */
 const FAILOVER_REASON = Symbol('moved')
 
-const checkSelector = object({ tags })
+const checkSelector = object({ tags: filterTags })
 const checkOptions = object({ timeoutMs, signal, prefer: oneOf('near'), idempotent: boolean })
 
 /** Sends the request to one member; rejects as `request` does. */

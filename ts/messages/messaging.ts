@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events'
-import { warnIfOptionsPassed } from '../common/check.js'
+import { rejectOptions } from '../common/check.js'
 import { deferred } from '../common/errors.js'
 import type {
   AnswerOf,
@@ -197,7 +197,7 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
     }
 
     broadcast(topic: string, payload?: unknown, options?: unknown): Sent {
-      warnIfOptionsPassed('broadcast', options)
+      rejectOptions('broadcast', options, 'remove them, or pass a timeout to `reached` of its result')
       const { router, space } = this.#target()
       if (!router.tracing.tracesCalls) return router.broadcast(topic, payload, space)
       return router.tracing.call(router.describe('broadcast', topic, space), (context) =>
@@ -206,7 +206,7 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
     }
 
     subscribe(topic: string, handler: Handler, options?: unknown): () => void {
-      warnIfOptionsPassed('subscribe', options)
+      rejectOptions('subscribe', options, 'remove them, and call the returned function to unsubscribe')
       const { router, space } = this.#target()
       return router.subscribe(topic, handler, space)
     }

@@ -4,7 +4,7 @@ import type { RawAnswer } from '../addon/reader.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { object } from '../common/check.js'
 import { AbortError, attempt, callAddon, type Deferred } from '../common/errors.js'
-import { tags } from '../common/member.js'
+import { filterTags } from '../common/member.js'
 import { Stream } from '../common/stream.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
 import { TAGS_IN_FILTER_HINT } from '../members/filter.js'
@@ -36,7 +36,7 @@ export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
   [Symbol.asyncIterator](): Answers<V>
 }
 
-const queryOptions = object({ timeoutMs, signal, filter: object({ tags }) }, TAGS_IN_FILTER_HINT)
+const queryOptions = object({ timeoutMs, signal, filter: object({ tags: filterTags }) }, TAGS_IN_FILTER_HINT)
 
 /** @internal Validates the options of `query`. */
 export function checkQueryOptions(options: unknown): CheckedQueryOptions {

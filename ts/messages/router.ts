@@ -21,6 +21,7 @@ import { type AnyMember, type AnyOptions, LoadBalancer, type SendRequest } from 
 import { isConnectionless } from './connectionless.js'
 import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import { checkHandler, type Handler } from './handlers.js'
+import { checkNamedRequest } from './named-request.js'
 import { isResponderOptional } from './optional-responder.js'
 import { wantsPayloadBytes } from './payload-bytes.js'
 import { Publisher, type PublisherHost, type Sent } from './publisher.js'
@@ -171,7 +172,7 @@ export class MessageRouter {
         answer = await traced(this.#balancer.request(member, full, options, send))
       } else {
         const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } =
-          options === undefined ? {} : checkWait(options, 'request')
+          options === undefined ? {} : checkNamedRequest(options)
         checkName(member)
         const bytes = encodeTopicPayload(topic, payload)
         this.taps.notify?.('request', topic, bytes, member)

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { type AnyCluster, type ClusterSource, spreadToAll, untilSynced } from '../../any-cluster.js'
-import { notPromise } from '../../common/check.js'
+import { knownOptions } from '../../common/check.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { either, isRecord, isString } from '../../common/shapes.js'
 import { checkVersion } from '../../common/supported.js'
@@ -113,7 +113,7 @@ export function resumableStream(
   options: { name?: string | undefined } = {},
 ): { publisher: StreamPublisher; subscriber: StreamSubscriber } {
   checkVersion('resumable-stream')
-  const { name = 'resumable-stream' } = notPromise(options)
+  const { name = 'resumable-stream' } = knownOptions(options, ['name'])
   const clients = new FirstUse(cluster, (started) => createClients(started, name))
   // resumable-stream connects when its context is created, which can be during a build.
   const connect = async (): Promise<void> => {}

@@ -1,4 +1,4 @@
-import { notPromise } from '../../common/check.js'
+import { knownOptions } from '../../common/check.js'
 import { codeOf, HearsayError } from '../../common/errors.js'
 import { perProcess } from '../../common/per-process.js'
 import { setImmediate } from '../../common/timers.js'
@@ -95,7 +95,7 @@ export function register(
   if (typeof registry?.registerMetric !== 'function' || typeof registry.removeSingleMetric !== 'function') {
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'the registry must be a Registry of prom-client')
   }
-  const labels = { ...notPromise(options).labels }
+  const labels = { ...knownOptions(options, ['labels']).labels }
   const key = JSON.stringify(Object.entries(labels).sort())
   const members = membersByRegistry.get(registry) ?? []
   if (members.some((source) => JSON.stringify(Object.entries(source.labels).sort()) === key)) {
