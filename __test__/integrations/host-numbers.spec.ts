@@ -10,14 +10,16 @@ import { cache, KeyvStore, nextUseCacheHandler } from '../../ts/cache/index.js'
 import { SharedTags } from '../../ts/cache/next/tags.js'
 import type { Cluster } from '../../ts/index.js'
 import { hearsayStorage } from '../../ts/integrations/better-auth.js'
+import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
-import { HearsayPersistence } from '../../ts/integrations/mqemitter.js'
+import { HearsayEmitter, HearsayPersistence } from '../../ts/integrations/mqemitter.js'
 import { HearsayModule } from '../../ts/integrations/nestjs.js'
 import { HearsayClient, HearsayServer } from '../../ts/integrations/nestjs-microservices.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
-import { HearsayEvents } from '../../ts/integrations/pubsub.js'
+import { eventTarget, HearsayEvents, resumableStream } from '../../ts/integrations/pubsub.js'
 import { fastifyStore, HearsayStore, HearsayThrottlerStorage } from '../../ts/integrations/rate-limit.js'
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
+import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import type { TestCluster } from '../../ts/testing.js'
 import { createSteadyCluster } from '../support/steady.js'
@@ -27,9 +29,6 @@ const PATIENT = { timeoutMs: '60000' as never }
 const FOREVER = Number.POSITIVE_INFINITY
 /** Enough keys that each of two servers owns some. */
 const KEYS = [...'abcdefgh']
-
-const warnings: string[] = []
-process.removeAllListeners('warning').on('warning', ({ message }) => warnings.push(message))
 
 let tc: TestCluster
 let cluster: Cluster
@@ -44,51 +43,76 @@ const optionError = (name: string) => ({
   message: new RegExp(`^${name} must be`),
 })
 
+const LIMITER_NUMBERS = ['timeoutMs', 'keysMax']
+/** Each integration, with its numeric options. */
+const INTEGRATIONS: [create: (options: never) => unknown, names: string[]][] = [
+  [(options) => new HearsayStore(cluster, options), LIMITER_NUMBERS],
+  [(options) => fastifyStore(cluster, options), LIMITER_NUMBERS],
+  [(options) => new HearsayThrottlerStorage(cluster, options), LIMITER_NUMBERS],
+  [(options) => new HearsayDocuments(() => cluster, hocuspocus, options), ['timeoutMs']],
+  [(options) => new HearsayPersistence(cluster, options), ['keepMs']],
+  [(options) => new HearsayEmitter(cluster, options), ['concurrency']],
+  [(options) => new HearsayClient(cluster, options), ['timeoutMs']],
+  [(options) => new HearsayServer(cluster, options), ['gracePeriod']],
+  [(options) => HearsayModule.forRoot({}, options), ['delayMs', 'timeoutMs']],
+  [(options) => runCoordinator(cluster, options), ['minMembers', 'timeoutMs']],
+  [(options) => hearsayDriver({ cluster, ...(options as object) }), ['ttl']],
+  [(options) => new HearsayEvents(cluster, options), ['keepMs', 'keepBytesMax']],
+  [(options) => new HearsayEvents(cluster).subscribe('topic', options), []],
+  [(options) => createAdapter(cluster, options), ['heartbeatTimeout', 'requestsTimeout', 'recoveryBytesMax']],
+  [(options) => new HearsayPubSub(cluster, options), []],
+  [(options) => eventTarget(cluster, options), []],
+  [(options) => resumableStream(cluster, options), []],
+]
+
+const flexibleLimiter = (options: object) =>
+  new RateLimiterHearsay({ storeClient: cluster, points: 1, duration: 1, ...options })
+
 test('each integration accepts numeric strings, and rejects other values when it is created', (t) => {
-  const limiter = ['timeoutMs']
-  const integrations: [create: (options: never) => unknown, names: string[]][] = [
-    [(options) => new HearsayStore(cluster, options), limiter],
-    [(options) => fastifyStore(cluster, options), limiter],
-    [(options) => new HearsayThrottlerStorage(cluster, options), limiter],
-    [
-      (own) => new RateLimiterHearsay({ storeClient: cluster, points: 1, duration: 1, ...(own as object) }),
-      limiter,
-    ],
-    [(options) => new HearsayDocuments(() => cluster, hocuspocus, options), ['timeoutMs']],
-    [(options) => new HearsayPersistence(cluster, options), ['keepMs']],
-    [(options) => new HearsayClient(cluster, options), ['timeoutMs']],
-    [(options) => HearsayModule.forRoot({}, options), ['delayMs', 'timeoutMs']],
-    [(options) => runCoordinator(cluster, options), ['minMembers', 'timeoutMs']],
-    [(options) => hearsayDriver({ cluster, ...(options as object) }), ['ttl']],
-  ]
-  for (const [create, names] of integrations) {
+  for (const [create, names] of [...INTEGRATIONS, [flexibleLimiter, LIMITER_NUMBERS] as const]) {
     for (const name of names) {
-      t.notThrows(() => create({ [name]: '1000' } as never))
-      for (const value of ['1 minute', -1])
+      for (const value of ['1000', undefined]) t.notThrows(() => create({ [name]: value } as never))
+      for (const value of ['1 minute', -1, Number.NaN, ''])
         t.throws(() => create({ [name]: value } as never), optionError(name))
     }
   }
+  for (const name of ['points', 'duration', 'blockDuration'])
+    t.throws(() => flexibleLimiter({ [name]: Number.NaN }), optionError(name))
 })
 
-test('an invalid size or duration that no feature depends on gets its default, with a warning', async (t) => {
-  for (const value of [Number.NaN, '', '16mb', -1, false] as never[]) {
-    new HearsayStore(cluster, { keysMax: value })
-    new HearsayEvents(cluster, { keepMs: value, keepBytesMax: value })
-    new HearsayServer(cluster, { gracePeriod: value })
-  }
-  const defaults = { keysMax: 100_000, keepMs: 60_000, keepBytesMax: 64_000_000, gracePeriod: 10_000 }
-  for (const [name, fallback] of Object.entries(defaults)) {
-    const text = `${name} must be a number >= 0, got NaN; using the default of ${fallback}`
-    await t.notThrowsAsync(until(() => warnings.includes(text)))
-  }
+test('each integration rejects an unknown option, but not the options that its host adds', (t) => {
+  for (const [create] of INTEGRATIONS)
+    t.throws(() => create({ nane: 'app' } as never), {
+      code: 'ERR_HEARSAY_OPTION',
+      message: /^unknown option nane/,
+    })
+  t.throws(() => createAdapter(cluster, { key: 'app' } as never), { message: /did you mean name\?$/ })
+  t.notThrows(() => createAdapter(cluster, { heartbeatInterval: 5_000, requestsTimeout: 0 }))
+  t.notThrows(() => hearsayDriver({ cluster, driver: 'hearsay/unstorage' } as never))
+  t.notThrows(() => flexibleLimiter({ execEvenly: true }))
 })
 
-test('a NestJS throttler whose limit is not set allows every request, as with its own storage', async (t) => {
-  const storage = new HearsayThrottlerStorage(cluster)
+test('an invalid TTL does not store a value for ever', async (t) => {
+  const store = new KeyvStore(cache(cluster, 'invalid TTL'))
+  const driver = hearsayDriver({ cluster })
+  await t.throwsAsync(store.set('key', 'value', Number.NaN), { message: /^ttl must be/ })
+  await t.throwsAsync(driver.setItem('key', 'value', { ttl: Number.NaN }), optionError('ttl'))
+  t.deepEqual([await store.get('key'), await driver.getItem('key')], [undefined, null])
+})
+
+test('a limit that is not numeric rejects requests instead of allowing all, and Infinity allows all', async (t) => {
+  const storage = new HearsayThrottlerStorage(cluster, PATIENT)
   for (const unset of [undefined, Number.NaN] as never[])
-    for (const ttl of [60_000, unset])
-      t.like(await storage.increment('a', ttl, unset, ttl, 'default'), { isBlocked: false })
-  await until(() => warnings.some((text) => text.endsWith("so the throttler 'default' allows every request")))
+    await t.throwsAsync(storage.increment('a', 60_000, unset, 60_000, 'default'), optionError('limit'))
+  t.like(await storage.increment('a', 60_000, FOREVER, 60_000, 'default'), { isBlocked: false })
+
+  const store = new HearsayStore(cluster)
+  t.throws(() => store.init({ windowMs: 60_000, limit: Number.NaN }), optionError('limit'))
+  await t.throwsAsync(store.increment('a'), optionError('limit'))
+
+  const app = Fastify()
+  await app.register(fastifyRateLimit, { max: () => Number.NaN, store: fastifyStore(cluster) })
+  t.regex((await app.get('/', async () => 'page').inject('/')).json().message, /^max must be/)
 })
 
 test('limiters with a window from the environment, or without an end, count on all servers', async (t) => {
@@ -108,37 +132,22 @@ test('limiters with a window from the environment, or without an end, count on a
   }
 })
 
-test('a limiter with an invalid window counts in the default window, with a warning', async (t) => {
-  const options = { ...PATIENT, prefix: 'invalid:' }
-  const store = new HearsayStore(cluster, options)
-  const storage = new HearsayThrottlerStorage(cluster, options)
-  const auth = hearsayStorage(cluster, { timeoutMs: 60_000 })
+test('a limiter with an invalid window fails each request with an error that names the option', async (t) => {
+  const storage = new HearsayThrottlerStorage(cluster)
+  const auth = hearsayStorage(cluster)
   let timeWindow: number
   const app = Fastify()
-  await app.register(fastifyRateLimit, {
-    max: 1,
-    keyGenerator: () => `${timeWindow}`,
-    timeWindow: () => timeWindow,
-    store: fastifyStore(cluster, { ...PATIENT, prefix: 'fastify:' }),
-  })
+  await app.register(fastifyRateLimit, { timeWindow: () => timeWindow, store: fastifyStore(cluster) })
   app.get('/', async () => 'page')
   for (const invalid of [Number.NaN, undefined, '', '1 minute'] as never[]) {
-    const key = `${invalid}`
-    store.init({ windowMs: invalid })
+    const store = new HearsayStore(cluster)
+    t.throws(() => store.init({ windowMs: invalid }), optionError('windowMs'))
+    await t.throwsAsync(store.increment('a'), optionError('windowMs'))
+    await t.throwsAsync(storage.increment('a', invalid, 1, 0, 'default'), optionError('ttl'))
+    await t.throwsAsync(auth.increment('a', invalid), optionError('rateLimit.window'))
     timeWindow = invalid
-    for (const hits of [1, 2]) {
-      t.like(await store.increment(key), { totalHits: hits })
-      t.like(await storage.increment(key, invalid, 1, invalid, 'default'), { totalHits: hits })
-      t.is((await app.inject('/')).statusCode, hits === 1 ? 200 : 429)
-    }
-    t.deepEqual(await Promise.all([auth.increment(key, invalid), auth.increment(key, invalid)]), [1, 2])
+    t.regex((await app.inject('/')).json().message, /^timeWindow must be/)
   }
-  const defaults = { windowMs: 60_000, ttl: 60_000, timeWindow: 60_000, window: 10 }
-  for (const [name, fallback] of Object.entries(defaults))
-    t.true(
-      warnings.includes(`${name} must be a number >= 0, got NaN; using the default of ${fallback}`),
-      name,
-    )
 })
 
 test('Fastify does not start with a window that it cannot parse', async (t) => {

@@ -125,7 +125,7 @@ test('a server that closes hands over the other sessions if one cannot be encode
   t.true(plain[0].recovered)
 })
 
-for (const duration of ['120000', Number.POSITIVE_INFINITY, Number.NaN, null]) {
+for (const duration of ['120000', Number.POSITIVE_INFINITY, null]) {
   test(`clients recover with maxDisconnectionDuration: ${typeof duration} ${duration}`, async (t) => {
     const [a, b] = await servers(t, duration)
     const both = await client(t, b)
@@ -142,23 +142,11 @@ for (const duration of ['120000', Number.POSITIVE_INFINITY, Number.NaN, null]) {
   })
 }
 
-test('an invalid timeout or size gets its default, with a warning', async (t) => {
-  await using tc = await createTestCluster(2)
-  const options = { requestsTimeout: '5s', heartbeatTimeout: Number.NaN, recoveryBytesMax: -1 }
-  const [a, b] = tc.clusters.map(
-    (cluster) => new Server({ adapter: createAdapter(cluster, options as never) }),
-  )
-  b?.on('ping', (answer) => answer('pong'))
-  await until(async () => (await a?.of('/').adapter.serverCount()) === 2)
-  t.deepEqual(await a?.serverSideEmitWithAck('ping'), ['pong'])
-  for (const name of Object.keys(options)) t.true(warnings.some((text) => text.startsWith(`${name} must be`)))
-})
-
 test('an invalid emitOnly or maxDisconnectionDuration is rejected at startup', (t) => {
   const cluster = (): never => t.fail()
   const rejects = (name: string, start: () => unknown): unknown =>
     t.throws(start, { code: 'ERR_HEARSAY_OPTION', message: new RegExp(name) })
-  for (const value of ['2m', -1, {}] as never[]) {
+  for (const value of ['2m', -1, {}, Number.NaN] as never[]) {
     rejects('emitOnly', () => createAdapter(cluster, { emitOnly: value }))
     const connectionStateRecovery = { maxDisconnectionDuration: value }
     rejects(

@@ -21,7 +21,11 @@ export interface ChatServer {
 export async function chatServer(
   t: ExecutionContext,
   cluster: Cluster,
-  options: AdapterOptions & ServerOptions['connectionStateRecovery'] = {},
+  {
+    maxDisconnectionDuration = 600_000,
+    skipMiddlewares = true,
+    ...options
+  }: AdapterOptions & ServerOptions['connectionStateRecovery'] = {},
 ): Promise<ChatServer> {
   let delayed: (() => unknown)[] | undefined
   const { subscribe } = Inbound.prototype
@@ -34,7 +38,7 @@ export async function chatServer(
   const http = createServer().listen(0, '127.0.0.1')
   const io = new Server(http, {
     adapter: createAdapter(cluster, { requestsTimeout: 60_000, ...options }),
-    connectionStateRecovery: { maxDisconnectionDuration: 600_000, ...options },
+    connectionStateRecovery: { maxDisconnectionDuration, skipMiddlewares },
   })
   Inbound.prototype.subscribe = subscribe
   io.on('connection', (socket) => {

@@ -17,7 +17,7 @@ import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
 import { hashKey, parseJsonObject, VALUE_PREFIX } from './better-auth/values.js'
-import { numberOrDefault } from './common/host-number.js'
+import { hostNumber } from './common/host-number.js'
 import type { SessionContent } from './common/sessions/stored.js'
 import { sessionsOf } from './common/sessions.js'
 import { countersOf } from './rate-limit/counters.js'
@@ -81,8 +81,6 @@ const REVOCATION_PREFIX = 'revoked-sessions-before-'
  * returns 1 for its key, so these counts must be exact.
  */
 const DPOP_PROOF_PREFIX = 'dpop-proof:'
-/** The default window of better-auth's rate limits. */
-const DEFAULT_WINDOW_SECONDS = 10
 
 const checkOptions = object({
   name: text,
@@ -167,7 +165,7 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
 
   /** better-auth passes a rule's `window` unchecked, so it can be whatever an environment variable yields. */
   async function countHit(key: string, window: number): Promise<number> {
-    const seconds = window < 0 ? 0 : numberOrDefault(window ?? Number.NaN, 'window', DEFAULT_WINDOW_SECONDS)
+    const seconds = window < 0 ? 0 : hostNumber(window, 'rateLimit.window')
     // As in better-auth's own storage, an empty window limits nothing.
     if (seconds === 0) return 1
     const windowMs = secondsToMs(seconds)

@@ -6,7 +6,7 @@
 
 import { PubSubEngine } from 'graphql-subscriptions'
 import type { ClusterSource } from '../any-cluster.js'
-import { notPromise, show } from '../common/check.js'
+import { knownOptions, show } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import type { FirstUse } from '../first-use.js'
@@ -59,7 +59,10 @@ export class HearsayPubSub<
   /** Creates an engine that works until the member stops. */
   constructor(cluster: ClusterSource, options: PubSubOptions = {}) {
     super()
-    this.#subscribers = subscribersOn(cluster, notPromise(options).name ?? 'graphql-subscriptions')
+    this.#subscribers = subscribersOn(
+      cluster,
+      knownOptions(options, ['name']).name ?? 'graphql-subscriptions',
+    )
   }
 
   /**

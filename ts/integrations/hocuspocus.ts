@@ -19,7 +19,7 @@ import type {
 } from '@hocuspocus/server'
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { Backoff } from '../common/backoff.js'
-import { notPromise, show } from '../common/check.js'
+import { knownOptions, show } from '../common/check.js'
 import { attempt, HearsayError } from '../common/errors.js'
 import { nameOf } from '../common/hashed-names.js'
 import { isLive } from '../common/member.js'
@@ -182,7 +182,7 @@ export class HearsayDocuments implements Extension {
    * incompatible copies of Yjs.
    */
   constructor(cluster: ClusterSource, module: HocuspocusModule, options: DocumentsOptions = {}) {
-    const { name = 'hocuspocus', timeoutMs } = notPromise(options)
+    const { name = 'hocuspocus', timeoutMs } = knownOptions(options, ['name', 'timeoutMs'])
     this.#member = new FirstUse(cluster, (started) => started)
     if (typeof module?.MessageReceiver !== 'function') {
       const text = `the second argument must be the module: import * as hocuspocus from '@hocuspocus/server', got ${show(module)}`

@@ -7,7 +7,7 @@
 import { randomUUID } from 'node:crypto'
 import mqemitter, { type Message, type MQEmitter } from 'mqemitter'
 import type { ClusterSource } from '../any-cluster.js'
-import { notPromise } from '../common/check.js'
+import { knownOptions } from '../common/check.js'
 import { attempt } from '../common/errors.js'
 import { isBuffer, isRecord, isString, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
@@ -16,6 +16,7 @@ import { limitReporterOf } from '../internals.js'
 import type { Sent } from '../messages/publisher.js'
 import type { Namespace } from '../namespace.js'
 import { type Channel, channelOn } from './common/channel.js'
+import { numberOrDefault } from './common/host-number.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler } from './common/parts.js'
 import { values } from './common/values.js'
 import { pendingReplications, retainedListeners } from './mqtt/persistence.js'
@@ -49,6 +50,15 @@ export interface EmitterOptions {
   /** The wildcard for any number of levels. Default `#`. */
   wildcardSome?: string | undefined
 }
+
+const OPTION_NAMES = [
+  'name',
+  'concurrency',
+  'matchEmptyLevels',
+  'separator',
+  'wildcardOne',
+  'wildcardSome',
+] as const
 
 /** Maximum number of levels in an MQTT topic (`a/b/c` has three). MQEmitter throws for deeper topics. */
 const TOPIC_LEVELS_MAX = 100
@@ -96,8 +106,8 @@ export class HearsayEmitter extends LocalEmitter {
 
   /** Creates an emitter that works until `close`, or until the member stops. */
   constructor(cluster: ClusterSource, options: EmitterOptions = {}) {
-    const { name = 'mqemitter', ...emitterOptions } = notPromise(options)
-    super(emitterOptions)
+    const { name = 'mqemitter', ...emitterOptions } = knownOptions(options, OPTION_NAMES)
+    super({ ...emitterOptions, concurrency: numberOrDefault(emitterOptions.concurrency, 'concurrency', 0) })
     this.#separator = emitterOptions.separator ?? '/'
     this.#channel = channelOn(cluster, name)
     this.#cleanups = [this.#channel.listen((channel) => this.#subscribe(channel), false)]

@@ -14,7 +14,8 @@ import {
   type WritePacket,
 } from '@nestjs/microservices'
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
-import { notPromise } from '../common/check.js'
+import { knownOptions } from '../common/check.js'
+import { filterTags } from '../common/member.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
@@ -185,7 +186,11 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   /** Creates a server that works until `close`, or until the member stops. */
   constructor(cluster: ClusterSource, options: ServerOptions = {}) {
     super()
-    const { name = 'nestjs', gracePeriod, ...rest } = notPromise(options)
+    const {
+      name = 'nestjs',
+      gracePeriod,
+      ...rest
+    } = knownOptions(options, ['name', 'gracePeriod', 'concurrency', 'queueMax'])
     this.#channel = channelOn(cluster, name)
     this.#gracePeriod = numberOrDefault(gracePeriod, 'gracePeriod', 10_000)
     this.#options = rest
@@ -341,9 +346,14 @@ export class HearsayClient extends ClientProxy {
   /** Creates a client that works until the member stops. */
   constructor(cluster: ClusterSource, options: ClientOptions = {}) {
     super()
-    const { name = 'nestjs', tags = {}, timeoutMs, ...rest } = notPromise(options)
+    const {
+      name = 'nestjs',
+      tags = {},
+      timeoutMs,
+      ...rest
+    } = knownOptions(options, ['name', 'tags', 'timeoutMs', 'prefer', 'idempotent'])
     this.#channel = channelOn(cluster, name)
-    this.#tags = tags
+    this.#tags = filterTags(tags, 'tags')
     this.#options = { ...rest, timeoutMs: optionalTimeoutMs(timeoutMs, 'timeoutMs') ?? 30_000 }
   }
 

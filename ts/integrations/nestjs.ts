@@ -6,7 +6,7 @@
 import type { DynamicModule, FactoryProvider, ModuleMetadata } from '@nestjs/common'
 import { HttpAdapterHost } from '@nestjs/core'
 import { Cluster } from '../cluster.js'
-import { notPromise } from '../common/check.js'
+import { knownOptions, notPromise } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import type { LazyCluster } from '../lazy-cluster.js'
 import { type ClosableServer, shutDown } from '../operation/shutdown.js'
@@ -119,6 +119,7 @@ export class HearsayModule {
     ...own
   }: ClusterOptionsFactory): DynamicModule {
     // Check them now, because an error during the shutdown would cut the running requests.
+    knownOptions(own, ['delayMs', 'timeoutMs'])
     const delayMs = optionalTimeoutMs(own.delayMs, 'delayMs', SHUTDOWN_DELAY_MAX_MS)
     const timeoutMs = optionalTimeoutMs(own.timeoutMs, 'timeoutMs', SHUTDOWN_TIMEOUT_MAX_MS)
     let lazy: LazyCluster | undefined

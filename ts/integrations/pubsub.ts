@@ -6,7 +6,7 @@
 
 import type { ClusterSource } from '../any-cluster.js'
 import { offAbort, onAbort } from '../common/abort.js'
-import { notPromise } from '../common/check.js'
+import { knownOptions } from '../common/check.js'
 import { subscribersOn } from './common/subscribers.js'
 
 export { type EventsOptions, HearsayEvents, type SubscribeOptions } from './pubsub/events.js'
@@ -54,7 +54,7 @@ interface ListenerOptions {
  * ```
  */
 export function eventTarget(cluster: ClusterSource, options: TargetOptions = {}): ClusterEventTarget {
-  const subscribers = subscribersOn(cluster, notPromise(options).name ?? 'graphql-yoga')
+  const subscribers = subscribersOn(cluster, knownOptions(options, ['name']).name ?? 'graphql-yoga')
   const types = new Map<string, Map<Listener, () => void>>()
   const remove = (type: string, listener: Listener): void => {
     const listeners = types.get(type)

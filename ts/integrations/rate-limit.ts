@@ -15,7 +15,6 @@ import {
   limitOf,
   type RateLimitOptions,
   windowMsOf,
-  windowMsOrDefault,
 } from './rate-limit/options.js'
 
 export type { RateLimitOptions } from './rate-limit/options.js'
@@ -49,6 +48,8 @@ export class HearsayStore {
   readonly #timeoutMs: number | undefined
   #windowMs: number = DEFAULT_WINDOW_MS
   #limit: number | undefined
+  /** Newer versions of express-rate-limit only log an error of `init`, so each call fails with it too. */
+  #initError: unknown
 
   /**
    * Creates a store. After the member stops, this process counts locally.
@@ -64,13 +65,18 @@ export class HearsayStore {
   }
 
   /**
-   * Receives the limiter's options. Called by express-rate-limit. A `windowMs` that is not numeric becomes one
-   * minute, with a process warning.
+   * Receives the limiter's options. Called by express-rate-limit.
+   *
+   * @throws `ERR_HEARSAY_OPTION` if `windowMs` or `limit` is not numeric. Each request then fails with that error.
    */
   init({ windowMs, limit }: { windowMs: number; limit?: unknown }): void {
-    this.#limit = typeof limit === 'function' || limit === undefined ? undefined : limitOf(limit)
-    // Newer versions of express-rate-limit would only log an error of `init`.
-    this.#windowMs = windowMsOrDefault(windowMs, 'windowMs')
+    try {
+      this.#limit = typeof limit === 'function' || limit === undefined ? undefined : limitOf(limit, 'limit')
+      this.#windowMs = windowMsOf(windowMs, 'windowMs')
+    } catch (error) {
+      this.#initError = error
+      throw error
+    }
   }
 
   /** Reads a key's hits; `undefined` if there are none. */
@@ -100,6 +106,7 @@ export class HearsayStore {
   }
 
   #count(act: CounterOp, key: string): Promise<Count> {
+    if (this.#initError !== undefined) throw this.#initError
     const hit: Hit = {
       act,
       key: this.prefix + key,
@@ -209,7 +216,7 @@ export function fastifyStore(
 
     #count(act: CounterOp, key: string, callback: FastifyCallback, timeWindow: number, max: number): void {
       // Either can be the result of the application's function.
-      const [windowMs, limit] = [windowMsOrDefault(timeWindow, 'timeWindow'), limitOf(max)]
+      const [windowMs, limit] = [windowMsOf(timeWindow, 'timeWindow'), limitOf(max, 'max')]
       const hit = {
         act,
         key: this.#prefix + key,

@@ -10,8 +10,9 @@ import {
   type RateLimiterStoreAbstract,
 } from 'rate-limiter-flexible'
 import type { ClusterSource } from '../any-cluster.js'
-import { wrongArgument } from '../common/check.js'
+import { notPromise, wrongArgument } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
+import { hostNumber } from './common/host-number.js'
 import { type Counting, countingOn } from './rate-limit/counters.js'
 import { type Count, type CounterOp, FOREVER_MS } from './rate-limit/counts.js'
 import { checkOptions, limitOf } from './rate-limit/options.js'
@@ -67,7 +68,13 @@ export class RateLimiterHearsay extends Limiter {
    * @throws `ERR_HEARSAY_OPTION`, or the errors of rate-limiter-flexible for invalid options.
    */
   constructor(options: LimiterOptions) {
-    const { timeoutMs, keysMax } = checkOptions(options)
+    // The other options belong to rate-limiter-flexible, and differ between its versions.
+    const { timeoutMs, keysMax } = checkOptions({
+      timeoutMs: notPromise(options).timeoutMs,
+      keysMax: options.keysMax,
+    })
+    for (const name of ['points', 'duration', 'blockDuration'] as const)
+      hostNumber(options[name] ?? 0, name, { min: Number.NEGATIVE_INFINITY })
     super(options)
     this.#counters = countingOn(options.storeClient, keysMax, 'rate-limiter-flexible')
     this.#timeoutMs = timeoutMs
@@ -118,7 +125,7 @@ export class RateLimiterHearsay extends Limiter {
     const windowMs = durationMs > 0 ? Math.min(durationMs, FOREVER_MS) : FOREVER_MS
     // Without a `keyPrefix`, the application's key arrives unchanged, and can be a number.
     const hit = { act, key: String(key), points, windowMs, max: 0, over: 'nothing' } as const
-    const ranked = { ...hit, limiter: this.keyPrefix, limit: limitOf(this.points) }
+    const ranked = { ...hit, limiter: this.keyPrefix, limit: limitOf(this.points, 'points') }
     return this.#counters.count(ranked, this.#timeoutMs, this.insuranceLimiter !== undefined)
   }
 }

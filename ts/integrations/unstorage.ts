@@ -15,7 +15,7 @@ import {
   untilSynced,
 } from '../any-cluster.js'
 import type { Cache } from '../cache/types.js'
-import { fitsUtf8, notPromise } from '../common/check.js'
+import { fitsUtf8, knownOptions } from '../common/check.js'
 import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
 import { TTL_MAX_MS } from '../common/ttl.js'
@@ -106,7 +106,7 @@ export interface HearsayDriver {
 /**
  * Creates an unstorage driver that shares items between all servers.
  *
- * @throws `ERR_HEARSAY_OPTION` if `ttl` is negative or not numeric.
+ * @throws `ERR_HEARSAY_OPTION` for an unknown option, or if `ttl` is negative or not numeric.
  * @example
  * ```ts
  * import { hearsayDriver } from 'hearsay/unstorage'
@@ -117,7 +117,12 @@ export interface HearsayDriver {
  * ```
  */
 export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
-  const { cache, cluster } = notPromise(options)
+  // Nitro passes a mount's whole configuration, including the name of the driver.
+  const { cache, cluster } = knownOptions<DriverOptions & { driver?: unknown }>(
+    options,
+    ['cluster', 'name', 'cache', 'quota', 'ttl', 'driver'],
+    { base: 'name?' },
+  )
   ttlMsOf(options.ttl, TTL_MAX_MS)
   const given = cache ?? cluster
   if (isNextBuild() && (given === undefined || typeof given === 'function'))
@@ -131,9 +136,9 @@ interface ItemStore {
   inbound: Inbound
 }
 
-/** Converts a TTL in seconds. As in the Redis driver, 0 and `NaN` mean none. */
+/** Converts a TTL in seconds. As in the Redis driver, 0 means none. */
 const ttlMsOf = (ttl: unknown, maxMs: number): number | undefined =>
-  Math.min(Math.ceil(hostNumber(ttl || 0, 'ttl') * 1_000), maxMs) || undefined
+  Math.min(Math.ceil(hostNumber(ttl === false ? 0 : (ttl ?? 0), 'ttl') * 1_000), maxMs) || undefined
 
 /** Returns an item's TTL in seconds. Unlike a missing one, `null` overrides the driver's default. */
 const ttlOf = (item: ItemOptions | undefined, driver: DriverOptions): unknown =>

@@ -141,11 +141,7 @@ async function fastifyServer(options: Untyped, route: Untyped) {
 test.serial('@fastify/rate-limit behaves as with its memory store', (t) =>
   compare(t, 12, async (pick, seed) => {
     const drawLimits = () => ({
-      max: pick<unknown>(
-        2,
-        0,
-        ...[2, '2', Number.POSITIVE_INFINITY, null, undefined].map((max) => () => max),
-      ),
+      max: pick<unknown>(2, 0, ...[2, '2', Number.POSITIVE_INFINITY, null].map((max) => () => max)),
       timeWindow: pick<unknown>(60_000, '60000', '1 minute', '1 day', () => 90_500),
       continueExceeding: pick<unknown>(false, false, true, 1),
       ban: pick(undefined, 1),

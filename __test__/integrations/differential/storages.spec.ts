@@ -70,7 +70,7 @@ for (const [name, Keyv] of Object.entries<Untyped>({ keyv: InstalledKeyv, keyv6:
     compare(t, 12, async (pick) => {
       const namespaces = pick<(string | undefined)[]>(['users', 'users2'], ['users', 'users2'], [undefined])
       const useKeyPrefix = version === 6 || (namespaces.length > 1 && pick(true, true, false))
-      const ttl = pick<unknown>(undefined, HOUR_MS, `${HOUR_MS}`, Number.NaN)
+      const ttl = pick<unknown>(undefined, HOUR_MS, `${HOUR_MS}`)
       const create = (store: () => unknown) =>
         namespaces.map((namespace) => new Keyv({ store: store(), namespace, ttl, useKeyPrefix }))
       const memory = create(() => new Map())

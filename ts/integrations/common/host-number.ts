@@ -1,5 +1,5 @@
-import { warnOnce, wrong } from '../../common/check.js'
-import { messageOf } from '../../common/errors.js'
+import { wrong } from '../../common/check.js'
+import { HearsayError, messageOf } from '../../common/errors.js'
 import { DELAY_MAX_MS } from '../../common/timers.js'
 
 /**
@@ -19,16 +19,13 @@ export function hostNumber(
   throw wrong(name, min === Number.NEGATIVE_INFINITY ? 'a number' : `a number >= ${min}`, value)
 }
 
-/**
- * Like {@link hostNumber}, for an option with a default. An invalid value, such as the `NaN` of an unset variable,
- * gets the default and a warning, because an error would break programs that already run with it.
- */
+/** Like {@link hostNumber}, for an option with a default, which applies only to `undefined` and `null`. */
 export function numberOrDefault(value: unknown, name: string, fallback: number, max?: number): number {
   try {
     return hostNumber(value ?? fallback, name, max === undefined ? {} : { max })
   } catch (error) {
-    warnOnce(`option ${name}`, () => `${messageOf(error)}; using the default of ${fallback}`)
-    return fallback
+    const text = `${messageOf(error)}: correct it, or omit it for the default of ${fallback}`
+    throw new HearsayError('ERR_HEARSAY_OPTION', text)
   }
 }
 

@@ -10,7 +10,7 @@ import {
   untilSyncEnds,
 } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
-import { type Check, integer, notPromise, object } from '../../common/check.js'
+import { type Check, integer, knownOptions, object } from '../../common/check.js'
 import { countDropped } from '../../common/dropped.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
@@ -147,6 +147,15 @@ export interface PersistenceOptions {
 
 const limit: Check<number> = (value, path) =>
   value === Number.POSITIVE_INFINITY ? value : integer(1, 10_000_000_000_000)(value, path)
+const OPTION_NAMES = [
+  'name',
+  'keepMs',
+  'sessionMs',
+  'queueMax',
+  'queueBytesMax',
+  'subscriptionsMax',
+  'quota',
+] as const
 const checkLimits = object({
   sessionMs: limit,
   queueMax: limit,
@@ -291,7 +300,11 @@ export class HearsayPersistence {
    * @throws `ERR_HEARSAY_OPTION`.
    */
   constructor(source: ClusterSource, options: PersistenceOptions = {}) {
-    const { name = 'mqtt', keepMs = 86_400_000, sessionMs = 30 * 86_400_000 } = notPromise(options)
+    const {
+      name = 'mqtt',
+      keepMs = 86_400_000,
+      sessionMs = 30 * 86_400_000,
+    } = knownOptions(options, OPTION_NAMES)
     const { queueMax = 10_000, queueBytesMax = 4_000_000, subscriptionsMax = 1_000 } = options
     checkLimits({ sessionMs, queueMax, queueBytesMax, subscriptionsMax }, '')
     this.#member = new FirstUse(source, (cluster) => {

@@ -1,5 +1,5 @@
 import type { ClusterSource } from '../../any-cluster.js'
-import { argument, callable, notPromise } from '../../common/check.js'
+import { argument, callable, knownOptions } from '../../common/check.js'
 import { FirstUse } from '../../first-use.js'
 import { numberOrDefault } from '../common/host-number.js'
 import { type EventLog, eventLogOf } from './event-log.js'
@@ -56,7 +56,7 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
 
   /** Creates an instance that works until the member stops. */
   constructor(cluster: ClusterSource, options: EventsOptions = {}) {
-    const { name = 'events' } = notPromise(options)
+    const { name = 'events' } = knownOptions(options, ['name', 'keepMs', 'keepBytesMax'])
     const keepMs = numberOrDefault(options.keepMs, 'keepMs', 60_000)
     const keepBytesMax = numberOrDefault(options.keepBytesMax, 'keepBytesMax', 64_000_000)
     this.#log = new FirstUse(cluster, (started) => {
@@ -89,7 +89,7 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
     topic: K,
     options: SubscribeOptions = {},
   ): AsyncIterableIterator<[id: string, data: Events[K]]> {
-    const { lastEventId, signal, onGap } = notPromise(options)
+    const { lastEventId, signal, onGap } = knownOptions(options, ['lastEventId', 'signal', 'onGap'])
     if (onGap !== undefined) argument(callable, onGap, 'onGap')
     const subscribe = (log: EventLog): AsyncIterableIterator<unknown> =>
       log.subscribe(topic, { lastEventId: lastEventId ?? undefined, signal, onGap })

@@ -1,4 +1,4 @@
-import { notPromise } from '../../common/check.js'
+import { knownOptions, wrong } from '../../common/check.js'
 import { TTL_MAX_MS } from '../../common/ttl.js'
 import { hostNumber, numberOrDefault, optionalTimeoutMs } from '../common/host-number.js'
 
@@ -25,13 +25,17 @@ export interface RateLimitOptions {
 /** The default window of express-rate-limit and of @fastify/rate-limit. NestJS has none. */
 export const DEFAULT_WINDOW_MS = 60_000
 
-/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an invalid `timeoutMs`. */
+/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an unknown or invalid option. */
 export function checkOptions(options: RateLimitOptions): {
   prefix: string
   timeoutMs: number | undefined
   keysMax: number
 } {
-  const { prefix = '', timeoutMs, keysMax } = notPromise(options)
+  const {
+    prefix = '',
+    timeoutMs,
+    keysMax,
+  } = knownOptions(options, ['prefix', 'timeoutMs', 'keysMax'], { keyPrefix: 'prefix?' })
   return {
     prefix,
     timeoutMs: optionalTimeoutMs(timeoutMs, 'timeoutMs'),
@@ -44,14 +48,11 @@ export const windowMsOf = (value: unknown, name: string): number =>
   hostNumber(value, name, { max: TTL_MAX_MS })
 
 /**
- * Like {@link windowMsOf}, where an error would not stop the server's start, and so would fail every request. An
- * invalid window gets the default and a warning.
+ * Converts a host's limit to the number that the host compares hits with. Throws `ERR_HEARSAY_OPTION` if it is not
+ * numeric, because the host would then allow every request.
  */
-export const windowMsOrDefault = (value: unknown, name: string): number =>
-  numberOrDefault(value ?? Number.NaN, name, DEFAULT_WINDOW_MS, TTL_MAX_MS)
-
-/** Converts a host's limit to the number that the host compares hits with. No count exceeds `NaN`. */
-export function limitOf(value: unknown): number {
+export function limitOf(value: unknown, name: string): number {
   const limit = Number(value)
-  return limit < Number.MAX_SAFE_INTEGER ? Math.max(0, limit) : Number.MAX_SAFE_INTEGER
+  if (Number.isNaN(limit)) throw wrong(name, 'a number, or Infinity for no limit', value)
+  return Math.min(Math.max(0, limit), Number.MAX_SAFE_INTEGER)
 }

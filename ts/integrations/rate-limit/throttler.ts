@@ -1,8 +1,7 @@
 import type { ClusterSource } from '../../any-cluster.js'
-import { show, warnOnce } from '../../common/check.js'
 import { checkVersion } from '../../common/supported.js'
 import { type Counting, countingOn } from './counters.js'
-import { checkOptions, limitOf, type RateLimitOptions, windowMsOf, windowMsOrDefault } from './options.js'
+import { checkOptions, limitOf, type RateLimitOptions, windowMsOf } from './options.js'
 
 /** The result that `@nestjs/throttler` receives for each request. Durations are in seconds. */
 export interface ThrottlerRecord {
@@ -46,8 +45,9 @@ export class HearsayThrottlerStorage {
   }
 
   /**
-   * Counts a request. `ttl` and `blockDuration` are milliseconds. A `ttl` that is not numeric becomes one minute,
-   * with a process warning.
+   * Counts a request. `ttl` and `blockDuration` are milliseconds.
+   *
+   * @throws `ERR_HEARSAY_OPTION` if `ttl`, `limit` or `blockDuration` is not numeric.
    */
   async increment(
     key: string,
@@ -56,15 +56,9 @@ export class HearsayThrottlerStorage {
     blockDuration: number,
     throttlerName: string,
   ): Promise<ThrottlerRecord> {
-    // NestJS's own storage limits nothing if the limit is not set, and then `ttl` is often missing too.
-    if (Number.isNaN(Number(limit))) {
-      const result = `so the throttler ${show(throttlerName)} allows every request`
-      warnOnce(result, () => `limit must be a number, got ${show(limit)}, ${result}`)
-      return { totalHits: 1, timeToExpire: 0, isBlocked: false, timeToBlockExpire: 0 }
-    }
-    const max = limitOf(limit)
-    const windowMs = windowMsOrDefault(ttl, 'ttl')
-    const blockMs = blockDuration > 0 ? windowMsOf(blockDuration, 'blockDuration') : 0
+    const max = limitOf(limit, 'limit')
+    const windowMs = windowMsOf(ttl, 'ttl')
+    const blockMs = blockDuration < 0 ? 0 : windowMsOf(blockDuration ?? 0, 'blockDuration')
     const { hits, leftMs } = await this.#counters.count(
       {
         act: 'add',

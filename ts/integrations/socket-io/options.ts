@@ -1,5 +1,5 @@
-import { boolean, notPromise } from '../../common/check.js'
-import { hostNumber, numberOrDefault } from '../common/host-number.js'
+import { boolean, knownOptions } from '../../common/check.js'
+import { numberOrDefault } from '../common/host-number.js'
 
 /** Recovery waits for up to twice the timeout, which must fit in a timer. */
 const REQUESTS_TIMEOUT_MAX_MS = 1_000_000_000
@@ -45,6 +45,16 @@ export interface AdapterOptions {
   recoveryBytesMax?: number | undefined
 }
 
+const OPTION_NAMES = [
+  'name',
+  'emitOnly',
+  'heartbeatInterval',
+  'heartbeatTimeout',
+  'requestsTimeout',
+  'recoveryBytesMax',
+] as const
+const REDIS_OPTION_HINTS = { key: 'name?', channelPrefix: 'name?', streamName: 'name?' }
+
 /** The validated options of an adapter. */
 export interface AdapterSettings {
   emitOnly: boolean
@@ -53,15 +63,19 @@ export interface AdapterSettings {
   recoveryBytesMax: number
 }
 
-/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an invalid `emitOnly`. */
+/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an unknown or invalid option. */
 export function checkOptions(options: AdapterOptions): AdapterSettings {
-  const { emitOnly, heartbeatTimeout, requestsTimeout, recoveryBytesMax } = notPromise(options)
+  const { emitOnly, heartbeatTimeout, requestsTimeout, recoveryBytesMax } = knownOptions(
+    options,
+    OPTION_NAMES,
+    REDIS_OPTION_HINTS,
+  )
   return {
     emitOnly: boolean(emitOnly ?? false, 'emitOnly'),
     heartbeatTimeoutMs: numberOrDefault(heartbeatTimeout, 'heartbeatTimeout', 10_000),
-    // The Redis adapter also uses its default for 0 and NaN.
+    // The Redis adapter also uses its default for 0.
     requestsTimeoutMs: numberOrDefault(
-      requestsTimeout || undefined,
+      requestsTimeout === 0 ? undefined : requestsTimeout,
       'requestsTimeout',
       5_000,
       REQUESTS_TIMEOUT_MAX_MS,
@@ -77,8 +91,6 @@ export interface StateRecoveryOptions {
 
 /** Returns how long recovery retains packets and sessions. Throws `ERR_HEARSAY_OPTION` for an invalid value. */
 export function keepMsOf({ maxDisconnectionDuration }: StateRecoveryOptions): number {
-  // Socket.IO applies its default only if the property is absent. It also recovers clients with `NaN`.
-  const given = Number.isNaN(maxDisconnectionDuration) ? undefined : maxDisconnectionDuration
   const name = 'connectionStateRecovery.maxDisconnectionDuration'
-  return hostNumber(given ?? 120_000, name, { max: KEEP_MAX_MS })
+  return numberOrDefault(maxDisconnectionDuration, name, 120_000, KEEP_MAX_MS)
 }
