@@ -49,7 +49,7 @@ test('rate limits, sessions and items wait for a distant server', async (t) => {
 
 test("a user's timeout wins over the distance, and each fallback is counted", async (t) => {
   await using tc = await createSteadyCluster(2, { logger: {} })
-  const [limiter] = tc.clusters.map((cluster) => new HearsayStore(cluster, { timeoutMs: 1 }))
+  const [limiter] = tc.clusters.map((cluster) => new HearsayStore(cluster, { timeoutMs: 1, prefix: '' }))
   const [sessions] = tc.clusters.map((cluster) => sessionsOf(cluster, 'sessions'))
   const [a] = await moveApart(tc)
   // Bypass the store's wait after a block of this process, which can count a fallback of its own.

@@ -1,10 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import fastifyRateLimit from '@fastify/rate-limit'
 import test from 'ava'
+import Fastify from 'fastify'
 import { RateLimiterMemory, type RateLimiterRes } from 'rate-limiter-flexible'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayThrottlerStorage } from '../../ts/integrations/rate-limit/throttler.js'
 import { ANNOUNCEMENT, decodeRequest, handoverQuery } from '../../ts/integrations/rate-limit/wire.js'
-import { HearsayStore } from '../../ts/integrations/rate-limit.js'
+import { fastifyStore, HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { type LimiterOptions, RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { responsivenessOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -22,7 +24,9 @@ const limiters = (
   clusters: readonly Cluster[],
   options: Omit<LimiterOptions, 'storeClient'>,
 ): [RateLimiterHearsay, RateLimiterHearsay] =>
-  clusters.map((storeClient) => new RateLimiterHearsay({ storeClient, ...options })) as never
+  clusters.map(
+    (storeClient) => new RateLimiterHearsay({ storeClient, keyPrefix: 'rlflx', ...options }),
+  ) as never
 
 staggerTests()
 
@@ -222,4 +226,56 @@ test('a delete unlocks a user even on a server that has no count and skips the o
     await until(async () => (await owner.get(key)) === null)
     t.like(await owner.consume(key), { consumedPoints: 1 })
   }
+})
+
+test('limiters without a prefix count separately by window, and keep their counts if the limit changes', async (t) => {
+  await using tc = await createSteadyCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  /** Each creates a limiter, and returns a function that counts a hit and resolves with the remaining ones. */
+  const libraries = {
+    async express(windowMs: number, limit: number) {
+      const store = new HearsayStore(cluster)
+      store.init({ windowMs, limit })
+      return async () => limit - (await store.increment('client')).totalHits
+    },
+    async fastify(timeWindow: number, max: number) {
+      const app = Fastify()
+      await app.register(fastifyRateLimit, { timeWindow, max, store: fastifyStore(cluster) })
+      app.get('/', async () => 'page')
+      return async () => Number((await app.inject('/')).headers['x-ratelimit-remaining'])
+    },
+    async flexible(windowMs: number, points: number) {
+      const limiter = new RateLimiterHearsay({ storeClient: cluster, points, duration: windowMs / 1_000 })
+      return async () => (await limiter.consume('client')).remainingPoints
+    },
+  }
+  for (const [name, create] of Object.entries(libraries)) {
+    const [pages, logins, stricter] = [
+      await create(600_000, 100),
+      await create(900_000, 5),
+      await create(900_000, 3),
+    ]
+    t.deepEqual([await pages(), await logins(), await stricter(), await pages()], [99, 4, 1, 98], name)
+  }
+})
+
+test('a second store resets a key if it has the prefix or window of the limiter, and rejects otherwise', async (t) => {
+  await using tc = await createSteadyCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const storeOf = (options: object, windowMs?: number): HearsayStore => {
+    const store = new HearsayStore(cluster, options)
+    if (windowMs !== undefined) store.init({ windowMs })
+    return store
+  }
+  for (const [limiter, second] of [
+    [storeOf({}, 900_000), storeOf({}, 900_000)],
+    [storeOf({ prefix: 'login:' }, 900_000), storeOf({ prefix: 'login:' })],
+    [storeOf({ prefix: '' }, 900_000), storeOf({ prefix: '' })],
+  ] as const) {
+    await limiter.increment('client')
+    await second.resetKey('client')
+    t.is(await limiter.get('client'), undefined)
+  }
+  for (const call of ['resetKey', 'get', 'decrement'] as const)
+    await t.throwsAsync(storeOf({})[call]('client'), { code: 'ERR_HEARSAY_OPTION', message: /same `prefix`/ })
 })

@@ -15,7 +15,7 @@ const KEYS = Array.from({ length: 60 }, (_, n) => `client ${n}`)
 const PATIENT = { timeoutMs: 20_000 }
 
 function storeOf(cluster: Cluster | undefined): HearsayStore {
-  const store = new HearsayStore(cluster as Cluster, PATIENT)
+  const store = new HearsayStore(cluster as Cluster, { ...PATIENT, prefix: '' })
   store.init({ windowMs: 600_000 })
   return store
 }
@@ -86,7 +86,7 @@ test.serial(
   async (t) => {
     await using tc = await createTestCluster(3)
     const [a, b, c] = tc.clusters.map((cluster) => {
-      const store = new HearsayStore(cluster, { timeoutMs: 1_000 })
+      const store = new HearsayStore(cluster, { timeoutMs: 1_000, prefix: '' })
       store.init({ windowMs: 600_000 })
       return store
     }) as [HearsayStore, HearsayStore, HearsayStore]
@@ -201,7 +201,8 @@ test.serial('refunds through another server survive a shutdown that hands over t
   const [owner] = tc.clusters as [Cluster]
   const stores = tc.clusters.map(storeOf)
   const limiters = tc.clusters.map(
-    (storeClient) => new RateLimiterHearsay({ storeClient, points: 5, duration: 600, ...PATIENT }),
+    (storeClient) =>
+      new RateLimiterHearsay({ storeClient, keyPrefix: 'rlflx', points: 5, duration: 600, ...PATIENT }),
   )
   for (const [n, key] of KEYS.entries()) {
     for (const _ of [1, 2, 3]) await stores[1]?.increment(key)

@@ -13,7 +13,7 @@ const HIT = { act: 'add', windowMs: 600_000, max: 0, over: 'nothing' }
 const spaceOf = (cluster: Cluster) => cluster.namespace('rate-limit', { codec: 'json' })
 
 function storeOf(cluster: Cluster): HearsayStore {
-  const store = new HearsayStore(cluster)
+  const store = new HearsayStore(cluster, { prefix: '' })
   store.init({ windowMs: HIT.windowMs })
   return store
 }

@@ -22,7 +22,7 @@ const READ = { act: 'read', windowMs: 0, max: 0, over: 'nothing' }
 const spaceOf = (cluster: Cluster) => cluster.namespace('rate-limit', { codec: 'json' })
 
 function stores(clusters: readonly Cluster[], options?: RateLimitOptions): Store[] {
-  const created = clusters.map((cluster) => new HearsayStore(cluster, { ...PATIENT, ...options }))
+  const created = clusters.map((cluster) => new HearsayStore(cluster, { ...PATIENT, prefix: '', ...options }))
   for (const store of created) store.init({ windowMs: 600_000, limit: 100 })
   return created
 }

@@ -5,6 +5,7 @@
  */
 
 import type { ClusterSource } from '../any-cluster.js'
+import { HearsayError } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import { applicationEpochMs } from '../common/timers.js'
 import { type Counting, countingOn } from './rate-limit/counters.js'
@@ -12,6 +13,7 @@ import type { Count, CounterOp, Hit, OverLimitPolicy } from './rate-limit/counts
 import {
   checkOptions,
   DEFAULT_WINDOW_MS,
+  defaultPrefixOf,
   limitOf,
   type RateLimitOptions,
   windowMsOf,
@@ -40,13 +42,13 @@ export interface Hits {
  * ```
  */
 export class HearsayStore {
-  /** The `prefix` option. */
-  readonly prefix: string
   /** Declares to express-rate-limit that keys are shared between servers. */
   readonly localKeys: boolean = false
   readonly #counters: Counting
   readonly #timeoutMs: number | undefined
-  #windowMs: number = DEFAULT_WINDOW_MS
+  readonly #prefixOption: string | undefined
+  /** Undefined until a limiter uses this store. */
+  #windowMs: number | undefined
   #limit: number | undefined
   /** Newer versions of express-rate-limit only log an error of `init`, so each call fails with it too. */
   #initError: unknown
@@ -58,10 +60,15 @@ export class HearsayStore {
    */
   constructor(cluster: ClusterSource, options: RateLimitOptions = {}) {
     checkVersion('express-rate-limit')
-    const { prefix, timeoutMs, keysMax } = checkOptions(options)
-    this.prefix = prefix
+    const { timeoutMs, keysMax } = checkOptions(options)
+    this.#prefixOption = options.prefix
     this.#timeoutMs = timeoutMs
     this.#counters = countingOn(cluster, keysMax)
+  }
+
+  /** The `prefix` option. The default is made of the limiter's window, and is empty until that is known. */
+  get prefix(): string {
+    return this.#prefixOption ?? (this.#windowMs === undefined ? '' : defaultPrefixOf(this.#windowMs))
   }
 
   /**
@@ -87,6 +94,7 @@ export class HearsayStore {
 
   /** Counts a hit. */
   async increment(key: string): Promise<Hits> {
+    this.#windowMs ??= DEFAULT_WINDOW_MS
     return toHits(await this.#count('add', key))
   }
 
@@ -95,7 +103,11 @@ export class HearsayStore {
     await this.#count('undo', key)
   }
 
-  /** Resets a key's hits. */
+  /**
+   * Resets a key's hits.
+   *
+   * @throws `ERR_HEARSAY_OPTION` if this store has no `prefix` and belongs to no limiter, like `get` and `decrement`.
+   */
   async resetKey(key: string): Promise<void> {
     await this.#count('reset', key)
   }
@@ -107,13 +119,19 @@ export class HearsayStore {
 
   #count(act: CounterOp, key: string): Promise<Count> {
     if (this.#initError !== undefined) throw this.#initError
+    if (this.#prefixOption === undefined && this.#windowMs === undefined) {
+      const cause = 'this store has no prefix and belongs to no limiter, so it cannot find the count'
+      const remedy = "Use the limiter's own store, or pass the same `prefix` to both stores"
+      throw new HearsayError('ERR_HEARSAY_OPTION', `${cause}. ${remedy}`)
+    }
+    const { prefix } = this
     const hit: Hit = {
       act,
-      key: this.prefix + key,
-      windowMs: this.#windowMs,
+      key: prefix + key,
+      windowMs: this.#windowMs ?? DEFAULT_WINDOW_MS,
       max: 0,
       over: 'nothing',
-      limiter: this.prefix,
+      limiter: prefix,
       limit: this.#limit,
     }
     return this.#counters.count(hit, this.#timeoutMs)
@@ -186,12 +204,13 @@ export function fastifyStore(
     readonly #over: OverLimitPolicy
     readonly #prefix: string
 
-    constructor(limiter: FastifyLimiter, own = prefix) {
+    constructor(limiter: FastifyLimiter, routePrefix?: string) {
       const { timeWindow } = limiter
       // The plugin turns a text that it cannot parse into `undefined`, and then fails on every request.
-      if ('timeWindow' in limiter && typeof timeWindow !== 'function') windowMsOf(timeWindow, 'timeWindow')
+      const isFixed = 'timeWindow' in limiter && typeof timeWindow !== 'function'
+      const defaultPrefix = isFixed ? defaultPrefixOf(windowMsOf(timeWindow, 'timeWindow')) : ''
       this.#over = overLimitPolicyOf(limiter)
-      this.#prefix = own
+      this.#prefix = routePrefix ?? options.prefix ?? defaultPrefix
     }
 
     incr(key: string, callback: FastifyCallback, timeWindow: number, max: number): void {
@@ -211,7 +230,7 @@ export function fastifyStore(
       const { method = '', url = '' } = limiter.routeInfo ?? {}
       // Limiters from `fastify.createRateLimit()` have no route. Those with equal limits share their counts.
       const own = url === '' ? `${limiter.max}/${limiter.timeWindow}` : `${method} ${url}`
-      return new Store(limiter, `${this.#prefix}${own} `)
+      return new Store(limiter, `${prefix}${own} `)
     }
 
     #count(act: CounterOp, key: string, callback: FastifyCallback, timeWindow: number, max: number): void {

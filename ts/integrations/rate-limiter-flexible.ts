@@ -15,7 +15,7 @@ import { checkVersion } from '../common/supported.js'
 import { hostNumber } from './common/host-number.js'
 import { type Counting, countingOn } from './rate-limit/counters.js'
 import { type Count, type CounterOp, FOREVER_MS } from './rate-limit/counts.js'
-import { checkOptions, limitOf } from './rate-limit/options.js'
+import { checkOptions, defaultPrefixOf, limitOf } from './rate-limit/options.js'
 
 checkVersion('rate-limiter-flexible')
 
@@ -61,6 +61,8 @@ const Limiter: new (
 export class RateLimiterHearsay extends Limiter {
   readonly #counters: Counting
   readonly #timeoutMs: number | undefined
+  /** Separates the limiters that have no `keyPrefix`, which the base class gives one common default. */
+  readonly #prefix: string
 
   /**
    * Creates a limiter.
@@ -78,6 +80,7 @@ export class RateLimiterHearsay extends Limiter {
     super(options)
     this.#counters = countingOn(options.storeClient, keysMax, 'rate-limiter-flexible')
     this.#timeoutMs = timeoutMs
+    this.#prefix = options.keyPrefix === undefined ? defaultPrefixOf(this.duration * 1_000) : ''
   }
 
   /** Adds points to a key. Called by rate-limiter-flexible. */
@@ -124,8 +127,8 @@ export class RateLimiterHearsay extends Limiter {
     // As in the other stores, a key without a positive duration never expires.
     const windowMs = durationMs > 0 ? Math.min(durationMs, FOREVER_MS) : FOREVER_MS
     // Without a `keyPrefix`, the application's key arrives unchanged, and can be a number.
-    const hit = { act, key: String(key), points, windowMs, max: 0, over: 'nothing' } as const
-    const ranked = { ...hit, limiter: this.keyPrefix, limit: limitOf(this.points, 'points') }
+    const hit = { act, key: this.#prefix + String(key), points, windowMs, max: 0, over: 'nothing' } as const
+    const ranked = { ...hit, limiter: this.#prefix + this.keyPrefix, limit: limitOf(this.points, 'points') }
     return this.#counters.count(ranked, this.#timeoutMs, this.insuranceLimiter !== undefined)
   }
 }

@@ -20,7 +20,11 @@ async function start(directory, seeds, options = {}) {
   const [get, set, touch, destroy] = ['get', 'set', 'touch', 'destroy'].map((call) =>
     promisify(store[call]).bind(store),
   )
-  const limiter = new (await load('integrations/rate-limit.js')).HearsayStore(cluster, PATIENT)
+  // The default prefix differs between the versions.
+  const limiter = new (await load('integrations/rate-limit.js')).HearsayStore(cluster, {
+    ...PATIENT,
+    prefix: '',
+  })
   limiter.init({ windowMs: 600_000, limit: 5 })
   const items = (await load('integrations/unstorage.js')).hearsayDriver({ cluster })
   const pages = (await load('cache/index.js')).cache(cluster, 'pages', { ttlMs: 600_000 })

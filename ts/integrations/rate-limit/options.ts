@@ -4,7 +4,10 @@ import { hostNumber, numberOrDefault, optionalTimeoutMs } from '../common/host-n
 
 /** Options of the rate limit stores. */
 export interface RateLimitOptions {
-  /** A prefix for all keys. Limiters with the same prefix share their counts. Default: none. */
+  /**
+   * A prefix for all keys. Limiters with the same prefix share their counts. By default, the prefix is the length
+   * of the limiter's window, or a NestJS throttler's name. Set it to separate two limiters with equal windows.
+   */
   prefix?: string | undefined
   /**
    * How long to wait for the server that owns a key, in milliseconds. This server then counts locally until
@@ -24,6 +27,12 @@ export interface RateLimitOptions {
 
 /** The default window of express-rate-limit and of @fastify/rate-limit. NestJS has none. */
 export const DEFAULT_WINDOW_MS = 60_000
+
+/**
+ * The prefix of a limiter that has none. Limiters with different windows cannot share a count, because the shorter
+ * window would reset it. The limit is not part of the prefix, or changing it would free the blocked clients.
+ */
+export const defaultPrefixOf = (windowMs: number): string => `${windowMs}:`
 
 /** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an unknown or invalid option. */
 export function checkOptions(options: RateLimitOptions): {

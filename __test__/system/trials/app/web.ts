@@ -70,7 +70,7 @@ function startRateLimit(work: Workload, { HearsayStore }: Web): void {
   work.every(500, () => {
     const key = `client/${Math.floor(now() / CLIENT_MS)}`
     return work.journal.record({ op: 'hit', key }, async (call) => {
-      call.from = work.cluster.member(ring.owner(key) as string)?.id as string
+      call.from = work.cluster.member(ring.owner(store.prefix + key) as string)?.id as string
       call.n = (await store.increment(key)).totalHits
     })
   })
