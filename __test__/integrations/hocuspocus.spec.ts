@@ -3,7 +3,7 @@ import { setImmediate } from 'node:timers/promises'
 import * as hocuspocus from '@hocuspocus/server'
 import { type DirectConnection, type Extension, Hocuspocus } from '@hocuspocus/server'
 import test, { type ExecutionContext } from 'ava'
-import { applyUpdate, Doc, encodeStateAsUpdate } from 'yjs'
+import { applyUpdate, Doc, encodeStateAsUpdate, mergeUpdates } from 'yjs'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -372,4 +372,95 @@ test('a remote update keeps its origin when Hocuspocus drops it, as version 3 do
   await writeWithContext(writer, 'a')
   await until(() => contexts.length > 0, PROMPTLY)
   t.deepEqual(contexts, [{ user: 'writer' }])
+})
+
+/** The ways in which an application's hook can load a stored update. */
+const LOADERS: Record<string, (document: Doc, state: Uint8Array) => unknown> = {
+  applies: (document, state) => applyUpdate(document, state),
+  'returns a document with'(_, state) {
+    const loaded = new Doc()
+    applyUpdate(loaded, state)
+    return loaded
+  },
+  ...(IS_VERSION_3 ? {} : { returns: (_: Doc, state: Uint8Array) => state }),
+}
+
+function stateWith(text: string): Uint8Array {
+  const document = new Doc()
+  document.getText('t').insert(0, text)
+  return encodeStateAsUpdate(document)
+}
+
+/** Starts a cluster of two members, and opens a document on the first. The second runs no server. */
+async function openBesidePeer(t: ExecutionContext, database: Database) {
+  const tc = await createSteadyCluster(2, { logger: {} })
+  t.teardown(() => tc[Symbol.asyncDispose]())
+  const [cluster, peer] = tc.clusters as [Cluster, Cluster]
+  const [server] = serve(t, [cluster], database, 60_000) as [Hocuspocus]
+  const connection = await server.openDirectConnection('notes')
+  return { connection, suspectPeer: () => cluster.emit('memberSuspected', peer.self) }
+}
+
+test('neither side of a partition saves over the changes of the other', async (t) => {
+  await using tc = await createSteadyCluster(3, { ...DEFAULT_DETECTION, logger: {} })
+  const [majority, , minority] = tc.clusters as [Cluster, Cluster, Cluster]
+  const database = new Database()
+  const servers = serve(t, [majority, minority], database, 60_000)
+  // The lock is not the subject. Without a quorum, it would fail only after 30 s.
+  majority.namespace('hocuspocus').lock = (async () => ({ release() {} })) as never
+  minority.namespace('hocuspocus').lock = () => Promise.reject(new Error('no quorum'))
+  const open = (): Promise<DirectConnection[]> =>
+    Promise.all(servers.map((server) => server.openDirectConnection('notes')))
+  const writeAndClose = async (connection: DirectConnection | undefined, text: string): Promise<void> => {
+    await write(connection as DirectConnection, text)
+    await connection?.disconnect()
+  }
+  const [a, b] = await open()
+  tc.partition([0, 1], [2])
+  await until(() => majority.member('m2')?.liveness === 'dead' && minority.size === 1)
+  await writeAndClose(a, 'a')
+  await writeAndClose(b, 'b')
+  t.is(sorted(storedText(database)), 'ab')
+
+  await until(() => servers.every(({ documents }) => documents.size === 0))
+  const [c, d] = await open()
+  await writeAndClose(d, 'd')
+  await writeAndClose(c, 'c')
+  t.is(sorted(storedText(database)), 'abcd')
+})
+
+for (const [name, load] of Object.entries(LOADERS)) {
+  test(`a save merges the stored copy if the load hook ${name} an update, but repeats no template`, async (t) => {
+    const database = new Database()
+    database.onLoadDocument = async ({ document }) =>
+      load(document, database.state ?? stateWith('T')) as never
+    const { connection, suspectPeer } = await openBesidePeer(t, database)
+    suspectPeer()
+    await write(connection, 'a')
+    await connection.disconnect()
+    t.is(storedText(database), 'Ta')
+
+    const second = await openBesidePeer(t, database)
+    second.suspectPeer()
+    database.state = mergeUpdates([database.state as Uint8Array, stateWith('b')])
+    await write(second.connection, 'c')
+    await second.connection.disconnect()
+    t.is(sorted(storedText(database)), 'Tabc')
+  })
+}
+
+test('a save reads the database only after a failure, and continues if that read fails', async (t) => {
+  for (const hasFailure of [false, true]) {
+    const database = new Database()
+    const { connection, suspectPeer } = await openBesidePeer(t, database)
+    let reads = 0
+    database.onLoadDocument = async () => {
+      reads++
+      throw new Error('the read fails')
+    }
+    if (hasFailure) suspectPeer()
+    await write(connection, 'a')
+    await connection.disconnect()
+    t.deepEqual([storedText(database), reads > 0], ['a', hasFailure])
+  }
 })

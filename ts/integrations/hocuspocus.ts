@@ -40,6 +40,7 @@ import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './co
 import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
 import { type LocalCopies, localCopiesOf, type Receive } from './hocuspocus/copies.js'
+import { mergeStoredCopy } from './hocuspocus/stored-copy.js'
 import { encodeContext, inspectMessage, STATE_VECTOR, UPDATE, withContext } from './hocuspocus/wire.js'
 
 checkVersion('@hocuspocus/server')
@@ -71,6 +72,9 @@ const QUEUED_BYTES_MAX = 64 * 1_048_576
 const GAP_BACKOFF_MS = 500
 const GAP_BACKOFF_MAX_MS = 30_000
 
+/** The events that show that this server and another may be missing each other's changes. */
+const UNREACHABLE_EVENTS = ['memberSuspected', 'declaredDead'] as const
+
 const isPayload = either(isBuffer, isPart)
 
 /** The exports of `@hocuspocus/server` that {@link HearsayDocuments} uses. */
@@ -101,6 +105,10 @@ interface OpenDocument {
   /** The topic on which a server asks the other servers for the changes that its copy lacks. */
   stateTopic: string
   document: Document
+  /** The payload of the load, with which the database is read again. */
+  load: onLoadDocumentPayload
+  /** Whether the database may have changes that never reached this server, because another was unreachable. */
+  mayBeOutdated: boolean
   receive: Receive
   /**
    * Messages from other servers, held until the document has loaded from the database. Undefined afterwards.
@@ -172,7 +180,11 @@ export class HearsayDocuments implements Extension {
   readonly #storing = new WeakSet<Document>()
   /** Fetches all open documents again, because a partition or a queue overflow may have lost changes. */
   readonly #syncAllDocuments = (): void => {
+    this.#markAllOutdated()
     for (const open of this.#openDocuments.values()) void this.#syncDocument(open)
+  }
+  readonly #markAllOutdated = (): void => {
+    for (const open of this.#openDocuments.values()) open.mayBeOutdated = true
   }
 
   /**
@@ -208,11 +220,14 @@ export class HearsayDocuments implements Extension {
     }
     const stopFollowing = peerFeedOf(cluster).follow({
       up: (_, isBack) => isBack && this.#syncAllDocuments(),
+      down: (_, mayReturn) => mayReturn && this.#markAllOutdated(),
     })
     cluster.on('lagged', onLagged)
+    for (const event of UNREACHABLE_EVENTS) cluster.on(event, this.#markAllOutdated)
     return () => {
       stopFollowing()
       cluster.off('lagged', onLagged)
+      for (const event of UNREACHABLE_EVENTS) cluster.off(event, this.#markAllOutdated)
     }
   }
 
@@ -222,7 +237,8 @@ export class HearsayDocuments implements Extension {
    * No change is missed: a server that has closed the document has already saved it to the database, and
    * later changes arrive as broadcasts.
    */
-  async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
+  async onLoadDocument(load: onLoadDocumentPayload): Promise<void> {
+    const { documentName: name, document, instance } = load
     if (this.#member.running === undefined) await this.#member.use(() => {})
     this.#closeDocument(this.#openDocuments.get(name))
     const open: OpenDocument = {
@@ -230,6 +246,8 @@ export class HearsayDocuments implements Extension {
       topic: topicOf(this.#space, name),
       stateTopic: topicOf(this.#space, STATE_TOPIC_PREFIX + name),
       document,
+      load,
+      mayBeOutdated: attempt(() => this.#cluster.members({ liveness: ['suspect', 'dead'] }).length) !== 0,
       receive: (bytes, from) => this.#receive(open, bytes, from),
       queued: { messages: [], bytes: 0 },
       context: undefined,
@@ -332,8 +350,9 @@ export class HearsayDocuments implements Extension {
           await this.#copies.deliver(open.stateTopic, bytes, open.receive)
           // A server responds to the query only after it has sent the missing changes.
           for await (const { from, error } of this.#space.query(open.stateTopic, bytes, { timeoutMs })) {
-            if (isUnanswered(classifyFailure(error)) && isLive(this.#cluster.member(from)))
-              fallbacksOf(this.#cluster).record('hocuspocus', from)
+            if (!isUnanswered(classifyFailure(error))) continue
+            open.mayBeOutdated = true
+            if (isLive(this.#cluster.member(from))) fallbacksOf(this.#cluster).record('hocuspocus', from)
           }
         }),
       )
@@ -432,6 +451,10 @@ export class HearsayDocuments implements Extension {
    */
   #originFor(document: Document): unknown {
     if (!this.#withoutConnections.has(document) || document.getConnectionsCount() > 0) return REMOTE_ORIGIN
+    return this.#skipStoreOrigin
+  }
+
+  get #skipStoreOrigin(): unknown {
     return this.#isVersion3 ? SKIP_STORE_ORIGIN_V3 : SKIP_STORE_ORIGIN
   }
 
@@ -447,7 +470,8 @@ export class HearsayDocuments implements Extension {
    * Hocuspocus hook: takes a lock, so that servers store a document one at a time and the last write has all
    * changes.
    *
-   * Without a quorum, the server stores its copy without the lock.
+   * Without a quorum, the server stores its copy without the lock. If any server has been unreachable, it first
+   * merges the database's copy.
    */
   async onStoreDocument(payload: onStoreDocumentPayload): Promise<void> {
     const { documentName: name, document } = payload
@@ -460,12 +484,22 @@ export class HearsayDocuments implements Extension {
       if (this.#storing.has(document)) this.#withoutConnections.delete(document)
     })
     this.#addAuthorContext(payload)
+    const isLocked = await this.#takeLock(name, document)
+    if (!isLocked) fallbacksOf(this.#cluster).record('hocuspocus')
+    const open = this.#openDocuments.get(name)
+    if (open?.document !== document) return
+    open.mayBeOutdated ||= !isLocked
+    if (open.mayBeOutdated) await this.#mergeStoredCopy(open)
+  }
+
+  /** Takes a document's lock for one save, and resolves with whether that succeeded. */
+  async #takeLock(name: string, document: Document): Promise<boolean> {
     // Hocuspocus skips `afterStoreDocument` after an error, so a failed save may still hold the document's
     // lock.
     await this.#releaseLock(name)
     const key = nameOf(name, LOCK_NAME_BYTES_MAX)
     const held = await this.#space.lock(key, { timeoutMs: STORE_TIMEOUT_MS }).catch(() => undefined)
-    if (held === undefined) return fallbacksOf(this.#cluster).record('hocuspocus')
+    if (held === undefined) return false
     const release = (): void => {
       if (this.#locks.get(name)?.held === held) void this.#releaseLock(name)
     }
@@ -473,6 +507,29 @@ export class HearsayDocuments implements Extension {
     // Release the lock when the save finishes, even if it fails. Early releases of Hocuspocus 3 have no
     // `saveMutex`.
     if (document.saveMutex?.isLocked()) void document.saveMutex.waitForUnlock().then(release)
+    return true
+  }
+
+  /** Adds the database's changes to a document, so that the save that follows does not overwrite them. */
+  async #mergeStoredCopy(open: OpenDocument): Promise<void> {
+    const { load, name } = open
+    const storages = load.instance.configuration.extensions.filter(
+      (extension) => extension !== this && extension.onLoadDocument && extension.onStoreDocument,
+    )
+    const applyUpdate = (document: Document, update: Uint8Array): unknown => {
+      const bytes = this.#newMessage(name).createSyncMessage().writeUpdate(update).toUint8Array()
+      const message = new this.#module.IncomingMessage(bytes)
+      message.writeVarString(message.readVarString())
+      return new this.#module.MessageReceiver(message).apply(document)
+    }
+    try {
+      const hasChanged = await mergeStoredCopy({ load, storages, applyUpdate }, this.#skipStoreOrigin)
+      // The other open copies may lack these changes too.
+      if (hasChanged) void this.#syncDocument(open)
+    } catch {
+      // Without the save, this server's own changes would be lost.
+      fallbacksOf(this.#cluster).record('hocuspocus')
+    }
   }
 
   /**
