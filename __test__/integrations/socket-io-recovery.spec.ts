@@ -72,6 +72,20 @@ test('a client that is offline while all servers are replaced gets the packets o
   t.deepEqual(await user.received(), range(3))
 })
 
+test('a packet over 1 MiB is replayed, also by a server that has started since', async (t) => {
+  const { start } = await fleet(t, 3)
+  const [home, sender] = [await start(), await start()]
+  const [online, offline] = [await ChatUser.connect(t, home), await ChatUser.connect(t, home)]
+  await offline.disconnect()
+  await mail(sender, 'room', 'a', 'b'.repeat(1_200_000), 'cc')
+  t.true(await offline.move(await start()))
+  for (const user of [online, offline])
+    t.deepEqual(
+      (await user.received()).map((text) => (text as string).length),
+      [1, 1_200_000, 2],
+    )
+})
+
 test.serial('an offset older than the log recovers, unless a lost packet has expired', async (t) => {
   const { start } = await fleet(t, 3)
   const [a, b, c] = [await start(), await start(), await start()]

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
@@ -322,27 +323,48 @@ test('a client is recovered when its last packet came from a server without reco
   t.is(socket.id, id)
 })
 
-test('an oversized broadcast warns once, and still reaches the local clients', async (t) => {
-  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 1_000 } })
-  const [io, port] = await server(t, tc.clusters[0] as Cluster)
+test('events, requests and their answers over the size of one message cross servers, in order', async (t) => {
+  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 5_000 } })
+  const [[near], [far, port]] = await Promise.all([
+    server(t, tc.clusters[0] as Cluster),
+    server(t, tc.clusters[1] as Cluster),
+  ])
   const socket = await client(t, port)
-  const warnings: Error[] = []
-  const listener = (warning: Error): unknown =>
-    warning.message.startsWith('Socket.IO') && warnings.push(warning)
-  process.on('warning', listener)
-  t.teardown(() => process.off('warning', listener))
-  const texts: string[] = []
-  socket.on('text', (text) => texts.push(text))
-  const done = once(socket as never, 'done')
-  for (let n = 0; n < 2; n++) io.emit('text', 'x'.repeat(1_000))
-  io.emit('done')
-  await done
-  t.deepEqual(
-    texts.map(({ length }) => length),
-    [1_000, 1_000],
-  )
-  t.is(warnings.length, 1)
-  t.like(warnings[0]?.cause, { code: 'ERR_HEARSAY_VALUE' })
+  await untilServerCount(2, near, far)
+  const large = { text: 'x'.repeat(20_000), bytes: Buffer.alloc(20_000, 7) }
+  const received: unknown[] = []
+  socket.on('said', (said) => received.push(said)).on('ask', (asked, answer) => answer(asked))
+  far.on('ask', (asked, answer) => answer(asked)).socketsJoin(['a', 'b'])
+  for (const said of [1, large, 2]) near.emit('said', said)
+  t.deepEqual(await near.timeout(60_000).emitWithAck('ask', large), [large])
+  t.deepEqual(await near.serverSideEmitWithAck('ask', large), [large])
+  t.deepEqual(received.splice(0), [1, large, 2])
+
+  // From now on, packets for a room travel on its own topic.
+  await sleep(2_100)
+  for (const rooms of [['a'], ['a', 'b'], ['empty']]) near.to(rooms).emit('said', large)
+  await near.timeout(60_000).emitWithAck('ask', 0)
+  t.deepEqual(received, [large, large])
+  for (const cluster of tc.clusters) t.is(cluster.metrics().malformed['socket.io'], 0)
+})
+
+test.serial('a message over 32 MiB throws and reaches no client, unless it is local', async (t) => {
+  await using tc = await createSteadyCluster(1)
+  const [io, port] = await server(t, tc.clusters[0] as Cluster)
+  const starting = new Server({ adapter: createAdapter(() => new Promise<never>(() => {})) })
+  const socket = await client(t, port)
+  const huge = Buffer.alloc(32 * 1_048_576)
+  const lengths: number[] = []
+  socket.on('said', ({ length }) => lengths.push(length))
+  const tooLarge = { code: 'ERR_HEARSAY_VALUE', message: /Split it, or use io\.local/ }
+  for (const sender of [io, starting]) {
+    t.throws(() => sender.emit('said', huge), tooLarge)
+    t.throws(() => sender.serverSideEmit('said', huge), tooLarge)
+  }
+  io.local.emit('said', huge)
+  io.emit('said', 'end')
+  await until(() => lengths.includes(3))
+  t.deepEqual(lengths, [huge.length, 3])
 })
 
 test('a client is recovered if it reconnects before its old server notices the disconnect', async (t) => {

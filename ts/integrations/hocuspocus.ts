@@ -436,11 +436,12 @@ export class HearsayDocuments implements Extension {
   }
 
   async #sendReplies(open: OpenDocument, to: string, replies: readonly Uint8Array[]): Promise<void> {
+    const send = (part: unknown): Promise<void> => this.#space.send(to, open.topic, part)
     for (const reply of replies) {
       const bytes = withContext(reply, open.context)
       if (to === this.#copies.self) await this.#copies.deliver(open.stateTopic, bytes, open.receive)
       // Errors are ignored: a server that is gone needs no reply.
-      else await sendParts(this.#space, to, open.topic, this.#copies.nextReplyId(), bytes).catch(() => {})
+      else await sendParts(send, this.#copies.nextReplyId(), bytes).catch(() => {})
     }
   }
 

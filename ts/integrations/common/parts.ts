@@ -8,7 +8,7 @@ import type { Namespace } from '../../namespace.js'
 /**
  * Maximum size of a message that is broadcast in parts, in bytes: half of the send queue for a slow member.
  */
-const MESSAGE_BYTES_MAX = 32 * 1_048_576
+export const MESSAGE_BYTES_MAX: number = 32 * 1_048_576
 /**
  * Initial part size in bytes. It is halved, down to `PART_BYTES_MIN`, until a part fits
  * `limits.valueBytesMax`.
@@ -62,15 +62,13 @@ export function broadcastParts(
  * `send`.
  */
 export async function sendParts(
-  space: Namespace,
-  to: string,
-  topic: string,
+  send: (part: Part) => Promise<unknown>,
   id: string,
   bytes: Buffer,
 ): Promise<void> {
   for (let size = PART_BYTES_MAX; ; size /= 2) {
     try {
-      for (const part of splitIntoParts(id, bytes, size)) await space.send(to, topic, part)
+      for (const part of splitIntoParts(id, bytes, size)) await send(part)
       return
     } catch (error) {
       if (!isTooLarge(error) || size <= PART_BYTES_MIN) throw error

@@ -13,6 +13,7 @@ import { codeOf } from '../../common/errors.js'
 import { classifyFailure } from '../../common/peer-failure.js'
 import { after, performance, queueMicrotask, setImmediate, sleep } from '../../common/timers.js'
 import type { FirstUse } from '../../first-use.js'
+import { isTooLarge } from '../common/parts.js'
 import { isServing, matchesRegExpParent } from './adoption.js'
 import { Channel } from './channel.js'
 import { type ClosableIo, closeAdapterWithServer } from './closing.js'
@@ -124,6 +125,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#channel = new Channel(
       {
         namespace: namespace.name,
+        uid: this.uid,
         adapter: this,
         servers: this.#servers,
         receive: (message, from) => this.#receive(message, from),
@@ -329,11 +331,11 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return new Set((sockets as { rooms: Iterable<Room> }[]).flatMap(({ rooms }) => [...rooms]))
   }
 
-  override async serverSideEmit(packet: unknown[]): Promise<void> {
+  override serverSideEmit(packet: unknown[]): Promise<void> {
     const ack = packet.at(-1)
     if (typeof ack !== 'function') {
       this.#publish('command', { type: MessageType.SERVER_SIDE_EMIT, data: { packet } })
-      return
+      return Promise.resolve()
     }
     // Without other servers the result is immediate, and a callback that repeats the call would never return.
     const finish = (error: unknown, answers: unknown[]): void => {
@@ -347,6 +349,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         finish,
       )
     this.#outbox.submit('request', packet.slice(0, -1), request, (error) => finish(error, []))
+    return Promise.resolve()
   }
 
   override addSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
@@ -373,11 +376,13 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return Promise.resolve(this.#clients.disconnectSockets(opts, close))
   }
 
-  override async broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
+  /** It is not async, because the caller of `emit` could not catch a rejection. */
+  override broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
     this.#broadcast(packet, opts)
+    return Promise.resolve()
   }
 
-  /** Reports errors as warnings, because the caller of `emit` could not catch the rejection of `broadcast`. */
+  /** Throws for a packet that is too large, which then reaches no client. Other errors become warnings. */
   #broadcast(packet: Packet, opts: BroadcastOptions): void {
     try {
       if (!opts.flags?.local) {
@@ -399,6 +404,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       }
       local.broadcast.call(this, packet, opts)
     } catch (error) {
+      if (isTooLarge(error)) throw error
       this.#warn(error, NOT_ENCODED_WARNING)
     }
   }
@@ -533,13 +539,14 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return isAccepted
   }
 
-  /** Sends a message now, and returns whether that succeeded. */
+  /** Sends a message now, and returns whether that succeeded. Throws if it is too large. */
   #send(message: OutgoingMessage): boolean {
     try {
       // A broadcast can overtake the announcement, so each one states that its sender is not a server.
       const role = this.#isEmitOnly ? { takes: 'none' as const } : undefined
       this.#channel.send({ ...message, ...role, uid: this.uid, nsp: this.nsp.name })
     } catch (error) {
+      if (isTooLarge(error)) throw error
       this.#warn(error)
       return false
     }
@@ -552,9 +559,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     // The requesting server is gone.
     if (member === undefined) return
     const onStripped = (error: unknown): void => this.#warn(error, SOCKET_STRIPPED_WARNING)
-    await sendResponse(this.#hub.space, member, { to, response }, onStripped).catch((error) =>
-      this.#warn(error),
-    )
+    await sendResponse(this.#hub, member, { to, response }, onStripped).catch((error) => this.#warn(error))
   }
 
   #receive(message: AdapterMessage, from: string): void {

@@ -3,10 +3,12 @@ import { MessageType } from 'socket.io-adapter'
 import { codeOf } from '../../common/errors.js'
 import { nameOf } from '../../common/hashed-names.js'
 import { performance } from '../../common/timers.js'
+import { broadcastParts, isPart, isTooLarge, type Part } from '../common/parts.js'
 import type { Hub } from './hub.js'
+import { encodeMessage, MessageReader } from './large-messages.js'
 import { RoomTopics } from './rooms.js'
 import type { RemoteServers } from './servers.js'
-import { type AdapterMessage, isMessage, type RoomInterest } from './wire.js'
+import { type AdapterMessage, isMessage, isMessageOrPart, type RoomInterest } from './wire.js'
 
 /** Maximum length in bytes of a Socket.IO namespace's name as a topic. A longer name is hashed. */
 const TOPIC_BYTES_MAX = 128
@@ -19,6 +21,8 @@ const JOIN_GRACE_MS = 2_000
 /** What a channel needs of its adapter. */
 export interface ChannelHost {
   readonly namespace: string
+  /** The ID of this server. */
+  readonly uid: string
   /** The adapter, which emits `create-room` and `delete-room`. */
   readonly adapter: EventEmitter & { rooms: ReadonlyMap<unknown, unknown>; recovery: unknown }
   readonly servers: RemoteServers
@@ -51,13 +55,17 @@ export class Channel {
   /** Subscribes to the topics. Returns a function that unsubscribes, after which messages can still be sent. */
   attach(hub: Hub): () => void {
     const { adapter } = this.#host
-    const receive = (message: AdapterMessage, { from }: { from: string }): void =>
-      this.#host.receive(message, from)
+    const reader = new MessageReader(hub.cluster, hub.inbound, isMessage)
+    const receive = (payload: AdapterMessage | Part, { from }: { from: string }): void => {
+      if (isPart(payload) && (payload[0] === this.#host.uid || this.#interest === 'none')) return
+      const message = reader.read(payload)
+      if (message !== undefined) this.#host.receive(message, from)
+    }
     const rooms = new RoomTopics(hub.space, hub.inbound, this.#topic, receive)
     const enter = (room: unknown): void => this.#enter(rooms, room)
     const leave = (room: unknown): void => rooms.leave(room)
     this.#attached = { hub, rooms }
-    const unsubscribe = hub.inbound.subscribe(this.#topic, isMessage, receive)
+    const unsubscribe = hub.inbound.subscribe(this.#topic, isMessageOrPart, receive)
     // These go first, because a listener of the application may create the room again.
     if (this.#interest === 'rooms')
       adapter.prependListener('create-room', enter).prependListener('delete-room', leave)
@@ -75,7 +83,7 @@ export class Channel {
     this.#memberJoinedAt = performance.now()
   }
 
-  /** Broadcasts a message. Throws like `cluster.broadcast`. */
+  /** Broadcasts a message, in parts if necessary. Throws like `cluster.broadcast` or {@link encodeMessage}. */
   send(message: AdapterMessage): void {
     // An adapter that closed before its lazy cluster started has no other servers.
     if (this.#attached === undefined) return
@@ -83,7 +91,14 @@ export class Channel {
     if (message.type === MessageType.SOCKETS_JOIN) rooms.startJoinGrace(message.data.rooms, hub.roundTrips)
     const topics = this.#roomTopicsOf(message, hub, rooms) ?? [this.#topic]
     const sent = topics.length > 1 ? { ...message, copy: ++this.#lastCopyId } : message
-    for (const topic of topics) hub.space.broadcast(topic, sent)
+    try {
+      for (const topic of topics) hub.space.broadcast(topic, sent)
+    } catch (error) {
+      if (!isTooLarge(error)) throw error
+      // A copy for each room could overflow the send queue.
+      const topic = topics.length === 1 ? (topics[0] as string) : this.#topic
+      broadcastParts(hub.space, topic, message.uid, encodeMessage(sent), error)
+    }
   }
 
   /** Returns the topics of a packet for specific rooms, unless some server may need all packets. */

@@ -1,13 +1,16 @@
 import type { AnyCluster } from '../../any-cluster.js'
 import type { Member } from '../../common/member.js'
 import type { RoundTrips } from '../../common/round-trips.js'
+import { either } from '../../common/shapes.js'
 import { internalsOf, limitReporterOf, roundTripsOf } from '../../internals.js'
 import { peerFeedOf } from '../../members/peer-feed.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
+import { isPart } from '../common/parts.js'
 import { values } from '../common/values.js'
 import { Adoptions } from './adoption.js'
 import { Announcer } from './announcer.js'
+import { DirectSender, MessageReader } from './large-messages.js'
 import { MemberLiveness } from './liveness.js'
 import { RecoveryHub } from './recovery/hub.js'
 import { AdapterRegistry, type HubAdapter } from './registry.js'
@@ -19,9 +22,10 @@ import { isAddressedResponse } from './wire.js'
  * adapter per namespace, and there can be thousands.
  */
 export class Hub {
-  readonly #cluster: AnyCluster
+  readonly cluster: AnyCluster
   readonly space: Namespace
   readonly inbound: Inbound
+  readonly direct: DirectSender
   readonly roundTrips: RoundTrips
   readonly adapters: AdapterRegistry = new AdapterRegistry()
   readonly members: MemberLiveness
@@ -32,9 +36,10 @@ export class Hub {
   #recoveryCleanups: (() => void)[] | undefined
 
   constructor(cluster: AnyCluster, name: string) {
-    this.#cluster = cluster
+    this.cluster = cluster
     this.space = cluster.namespace(name, { codec: values })
     this.inbound = new Inbound(this.space)
+    this.direct = new DirectSender(cluster.self.id)
     this.roundTrips = roundTripsOf(cluster)
     this.members = new MemberLiveness(cluster)
     this.announcer = new Announcer(cluster, this)
@@ -43,7 +48,7 @@ export class Hub {
 
   /** Whether `cluster.shutdown` has been called. */
   get isShuttingDown(): boolean {
-    return internalsOf(this.#cluster).shutdown !== undefined
+    return internalsOf(this.cluster).shutdown !== undefined
   }
 
   add(adapter: HubAdapter): void {
@@ -63,14 +68,17 @@ export class Hub {
   }
 
   #listen(): (() => void)[] {
+    const responses = new MessageReader(this.cluster, this.inbound, isAddressedResponse)
     return [
       this.members.listen(),
       this.announcer.listen(),
-      peerFeedOf(this.#cluster).follow({
+      peerFeedOf(this.cluster).follow({
         up: (member) => this.#onJoined(member),
         down: (member, isDead) => this.#onGone(member, isDead),
       }),
-      this.inbound.subscribe(RESPONSES_TOPIC, isAddressedResponse, (answer) => {
+      this.inbound.subscribe(RESPONSES_TOPIC, either(isAddressedResponse, isPart), (payload) => {
+        const answer = responses.read(payload)
+        if (answer === undefined) return
         for (const adapter of this.adapters.of(answer.response.nsp)) adapter.handleResponse(answer)
       }),
     ]

@@ -1,8 +1,10 @@
 import { HearsayError, throwLater } from '../../common/errors.js'
 import type { FirstUse } from '../../first-use.js'
+import { isTooLarge } from '../common/parts.js'
 import { values } from '../common/values.js'
 import type { Discovery } from './announcer.js'
 import type { Hub } from './hub.js'
+import { encodeMessage } from './large-messages.js'
 
 /** Maximum number of waiting messages in one namespace. Further ones are not sent. */
 const WAITING_MAX = 100_000
@@ -85,7 +87,7 @@ export class Outbox {
   /**
    * Calls `send` synchronously unless the message must wait. In that case `send` gets a copy of `content`, because
    * the caller may change its arguments next. `onFailure` gets the error if the message could not be held, or the
-   * member failed to start.
+   * member failed to start. Only a message that is too large throws.
    */
   submit<T>(
     kind: MessageKind,
@@ -102,9 +104,10 @@ export class Outbox {
         const text = `the message was not sent, because ${WAITING_MAX} are already waiting for the other servers`
         throw new HearsayError('ERR_HEARSAY_BUSY', text)
       }
-      const copy = values.decode(values.encode(content)) as T
+      const copy = values.decode(encodeMessage(content)) as T
       this.#waiting.push({ send: () => send(copy), reject: onFailure })
     } catch (error) {
+      if (isTooLarge(error)) throw error
       onFailure(error)
       return
     }
@@ -118,7 +121,9 @@ export class Outbox {
       try {
         settle(message)
       } catch (error) {
-        throwLater(error)
+        // The sender's fields have taken the message over the limit.
+        if (isTooLarge(error)) message.reject(error)
+        else throwLater(error)
       }
     }
     this.#waiting.length = 0

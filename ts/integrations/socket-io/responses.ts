@@ -1,5 +1,6 @@
 import { MessageType } from 'socket.io-adapter'
 import type { Namespace } from '../../namespace.js'
+import type { DirectSender } from './large-messages.js'
 import { type AddressedResponse, isUnsendable, type SocketDetails } from './wire.js'
 
 /** Topic for responses to Socket.IO requests. */
@@ -12,13 +13,15 @@ const SOCKETS_PER_MESSAGE = 200
  * fit in one message. `onStripped` is called for a socket that can be sent only without some of its fields.
  */
 export async function sendResponse(
-  space: Namespace,
+  { space, direct }: { space: Namespace; direct: DirectSender },
   member: string,
   { to, response }: AddressedResponse,
   onStripped: (error: unknown) => void,
 ): Promise<void> {
   if (response.type !== MessageType.FETCH_SOCKETS_RESPONSE) {
-    await space.send(member, RESPONSES_TOPIC, { to, response } satisfies AddressedResponse)
+    await direct.send({ to, response } satisfies AddressedResponse, (payload) =>
+      space.send(member, RESPONSES_TOPIC, payload),
+    )
     return
   }
   const { sockets, requestId } = response.data

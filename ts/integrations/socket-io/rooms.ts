@@ -3,8 +3,9 @@ import type { RoundTrips } from '../../common/round-trips.js'
 import { performance } from '../../common/timers.js'
 import type { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
+import type { Part } from '../common/parts.js'
 import { topicOf } from '../common/topic.js'
-import { type AdapterMessage, isMessage } from './wire.js'
+import { type AdapterMessage, isMessageOrPart } from './wire.js'
 
 /**
  * Maximum number of rooms for which a packet is sent on each room's own topic. A packet for more rooms goes
@@ -18,7 +19,7 @@ const ROOMS_PER_PACKET_MAX = 8
 const JOIN_GRACE_MS = 3_000
 const JOINING_ROOMS_MAX = 10_000
 
-type RoomListener = (message: AdapterMessage, sender: { from: string }) => void
+type RoomListener = (payload: AdapterMessage | Part, sender: { from: string }) => void
 
 /**
  * Maps the rooms of a Socket.IO namespace to topics. A server subscribes to the rooms in which it has
@@ -51,7 +52,10 @@ export class RoomTopics {
 
   /** Subscribes to a room when its first local client joins. Throws like `subscribe`. */
   enter(room: unknown): void {
-    this.#unsubscribers.set(room, this.#inbound.subscribe(this.#topicOfRoom(room), isMessage, this.#listener))
+    this.#unsubscribers.set(
+      room,
+      this.#inbound.subscribe(this.#topicOfRoom(room), isMessageOrPart, this.#listener),
+    )
   }
 
   /** Unsubscribes from a room when its last local client leaves. */

@@ -21,7 +21,7 @@ import {
   tupleOf,
 } from '../../common/shapes.js'
 import { checkVersion } from '../../common/supported.js'
-import { isTooLarge } from '../common/parts.js'
+import { isPart, isTooLarge, type Part } from '../common/parts.js'
 
 // This module is the first to use the exports of socket.io-adapter, which an unsupported version lacks.
 checkVersion('socket.io')
@@ -151,6 +151,8 @@ const isEnvelope = recordOf<Fields>({
 
 export const isMessage = (value: unknown): value is AdapterMessage =>
   isEnvelope(value) && MESSAGE_VALIDATORS.get(value.type)?.(value.data) === true
+
+export const isMessageOrPart: Shape<AdapterMessage | Part> = either(isMessage, isPart)
 
 const isResponse = (value: unknown): value is ClusterResponse =>
   isEnvelope(value) && RESPONSE_VALIDATORS.get(value.type)?.(value.data) === true

@@ -7,6 +7,8 @@ import type { RoundTrips } from '../../../common/round-trips.js'
 import { connectionless } from '../../../messages/connectionless.js'
 import type { Inbound } from '../../../messages/inbound.js'
 import type { Namespace } from '../../../namespace.js'
+import { isPart } from '../../common/parts.js'
+import { type DirectSender, MessageReader } from '../large-messages.js'
 import type { MemberLiveness } from '../liveness.js'
 import { EventLoopPacer } from '../turns.js'
 import type { Announcement } from '../wire.js'
@@ -39,6 +41,8 @@ export const STALE_TOPIC = 'stale'
 export const COPY_TOPIC = 'copy'
 /** Topic for handovers and copies of packets. */
 export const RECOVERY_TOPIC = 'recovery'
+/** Topic for the copy of a packet that needs parts. An older server does not respond to it. */
+export const PARTS_TOPIC = 'recovery parts'
 /** Maximum number of sessions whose last restore is remembered; the oldest are forgotten first. */
 const RESTORERS_MAX = 100_000
 /** The interval between the broadcasts that announce the restores of a mass reconnect. */
@@ -65,6 +69,8 @@ interface RecoveringAdapter {
 
 /** What recovery needs of the hub. */
 interface HubParts {
+  readonly cluster: object
+  readonly direct: DirectSender
   readonly space: Namespace
   readonly inbound: Inbound
   readonly roundTrips: RoundTrips
@@ -78,6 +84,7 @@ export class RecoveryHub {
   readonly space: Namespace
   readonly inbound: Inbound
   readonly roundTrips: RoundTrips
+  readonly direct: DirectSender
   readonly limitReached: LimitReached
   /**
    * Admits one reconnecting client per turn of the event loop, so that a mass reconnect does not block it.
@@ -97,6 +104,7 @@ export class RecoveryHub {
     this.space = hub.space
     this.inbound = hub.inbound
     this.roundTrips = hub.roundTrips
+    this.direct = hub.direct
     this.limitReached = limitReached
   }
 
@@ -152,6 +160,7 @@ export class RecoveryHub {
     const receive = (message: RecoveryMessage, { from }: { from: string }): void => {
       for (const { recovery } of this.#hub.adapters.of(message.namespace)) recovery?.receive(message, from)
     }
+    const largeCopies = new MessageReader(this.#hub.cluster, this.inbound, isRecoveryMessage)
     const answerPolls = (
       topic: string,
       knows: (recovery: HubRecovery, id: string) => boolean,
@@ -167,6 +176,10 @@ export class RecoveryHub {
       this.inbound.respond(SESSIONS_TOPIC, isSessionRequest, (request) => this.#describeSession(request)),
       this.inbound.subscribe(RECOVERY_TOPIC, isRecoveryMessage, receive),
       this.inbound.respond(RECOVERY_TOPIC, isRecoveryMessage, receive),
+      this.inbound.respond(PARTS_TOPIC, isPart, (part, sender) => {
+        const message = largeCopies.read(part)
+        if (message !== undefined) receive(message, sender)
+      }),
       this.inbound.subscribe(RESTORED_TOPIC, isRestores, (restores, { from }) => {
         for (const [namespace, pid, version] of restores) {
           this.lastRestorers.set(pid, from)
