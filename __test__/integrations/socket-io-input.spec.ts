@@ -156,14 +156,18 @@ test('an invalid emitOnly or maxDisconnectionDuration is rejected at startup', (
   }
 })
 
-test('an emit-only process warns of a client', async (t) => {
+test('an emit-only process rejects a client', async (t) => {
   await using tc = await createTestCluster(1)
   const http = createServer().listen(0, '127.0.0.1')
   await once(http, 'listening')
   const io = new Server(http, { adapter: createAdapter(tc.clusters[0] as Cluster, { emitOnly: true }) })
   t.teardown(() => io.close())
-  await client(t, io)
-  t.true(warnings.some((text) => text.includes('emit-only')))
+  const socket = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`, { forceNew: true })
+  t.teardown(() => socket.disconnect())
+  const outcome = await new Promise((resolve) =>
+    socket.on('connect_error', resolve).on('connect', () => resolve('connected')),
+  )
+  t.regex(String(outcome), /remove emitOnly$/)
 })
 
 test.serial('at most 100,000 messages wait for a member that does not start', async (t) => {

@@ -174,17 +174,17 @@ test('a paged sync misses no person, even if a stale request arrives in between'
   t.deepEqual([...heard], people)
 })
 
-test('a presence message that exceeds valueBytesMax causes a warning', async (t) => {
-  await using tc = await createTestCluster(1, { limits: { valueBytesMax: 10_000 } })
-  const [one] = (await online(tc)) as [Presence<string>]
-  const warnings: string[] = []
-  const warned = ({ message }: Error): unknown => warnings.push(message)
-  process.on('warning', warned)
-  t.teardown(() => process.off('warning', warned))
+test('presence rejects a valueBytesMax that its messages could exceed, and works at the minimum', async (t) => {
+  await using small = await createTestCluster(1, { limits: { valueBytesMax: 65_535 } })
+  await t.throwsAsync(online(small), {
+    code: 'ERR_HEARSAY_OPTION',
+    message: /^limits.valueBytesMax must be at least 65536/,
+  })
+  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 65_536 } })
+  const [one, other] = (await online(tc)) as [Presence<string>, Presence<string>]
   // Use random names, because messages are compressed.
   for (let i = 0; i < 1_000; i++) one.add('lobby', randomBytes(100).toString('hex'))
-  await poll(() => warnings.some((text) => text.includes('limits.valueBytesMax')))
-  t.is(one.count('lobby'), 1_000)
+  await poll(() => other.count('lobby') === 1_000)
 })
 
 test('invalid input is rejected with the reason', async (t) => {

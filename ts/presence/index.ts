@@ -5,16 +5,20 @@
  */
 
 import { checkedCluster } from '../any-cluster.js'
-import { integer, object } from '../common/check.js'
+import { integer, object, wrong } from '../common/check.js'
 import { Clock } from '../common/clock.js'
 import { ZERO_COPY_CODEC } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
+import { internalsOf } from '../internals.js'
 import { ClusterPresence } from './presence.js'
 import type { Presence, PresenceCluster, PresenceOptions } from './types.js'
 
 export type { Changes, Person, Presence, PresenceCluster, PresenceOptions, Tab } from './types.js'
+
+/** With a lower `limits.valueBytesMax`, the entries of a busy server would not reach the others. */
+const VALUE_BYTES_MIN = 65_536
 
 const checkOptions = object({ graceMs: integer(0, 86_400_000) })
 const DEFAULT_GRACE_MS = 5_000
@@ -29,7 +33,8 @@ const openTrackers = perProcess(
  *
  * Every server holds the complete lists in memory. The same cluster returns the same object.
  *
- * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if it is already open with a different `graceMs`.
+ * @throws `ERR_HEARSAY_OPTION`, also if `limits.valueBytesMax` is below 64 KiB, or `ERR_HEARSAY_ARGUMENT` if it is
+ * already open with a different `graceMs`.
  * @example
  * ```ts
  * import { presence } from 'hearsay/presence'
@@ -42,6 +47,9 @@ const openTrackers = perProcess(
 export function presence<M = unknown>(cluster: PresenceCluster, options: PresenceOptions = {}): Presence<M> {
   const { graceMs } = checkOptions(options, '')
   const held = getOrMake(openTrackers, checkedCluster(cluster), () => {
+    const { valueBytesMax = VALUE_BYTES_MIN } = internalsOf(cluster)
+    if (valueBytesMax < VALUE_BYTES_MIN)
+      throw wrong('limits.valueBytesMax', `at least ${VALUE_BYTES_MIN} for presence`, valueBytesMax)
     const space = cluster.namespace('presence', { codec: ZERO_COPY_CODEC })
     const grace = graceMs ?? DEFAULT_GRACE_MS
     return { presence: new ClusterPresence(cluster, space, new Clock(), grace), graceMs: grace }

@@ -114,7 +114,6 @@ export class ClusterPresence<M> implements Presence<M> {
   /** Whether the initial download of all members' presence lists has finished or timed out. */
   #isReady = false
   #hasStopped = false
-  #isWarned = false
 
   constructor(
     cluster: PresenceCluster,
@@ -258,24 +257,13 @@ export class ClusterPresence<M> implements Presence<M> {
         }
         this.#space.broadcast('said', message.bytes())
       } catch (error) {
-        const code = codeOf(error)
-        this.#hasStopped = code === 'ERR_HEARSAY_STOPPED'
+        this.#hasStopped = codeOf(error) === 'ERR_HEARSAY_STOPPED'
         if (this.#hasStopped) this.#unpublished.clear()
-        if (code === 'ERR_HEARSAY_VALUE') this.#warnValueLimit()
         // Keep the unsent changes, so that the next flush retries them. The usual cause is backpressure.
         return
       }
       for (const entry of entries) this.#unpublished.delete(entry)
     }
-  }
-
-  /** Warns once that `limits.valueBytesMax` is too small for presence messages. */
-  #warnValueLimit(): void {
-    if (this.#isWarned) return
-    this.#isWarned = true
-    const text =
-      'presence cannot send its entries to the other members: limits.valueBytesMax must be at least 65536'
-    process.emitWarning(text, 'HearsayWarning')
   }
 
   #receive(from: string, bytes: unknown): void {

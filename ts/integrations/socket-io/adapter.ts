@@ -57,8 +57,9 @@ const NO_SOCKET = { id: '', pid: '' }
 const NOT_SENT_WARNING = 'other servers did not get a message'
 const NOT_STARTED_WARNING = 'the cluster failed to start, so other servers get no messages'
 const NOT_ENCODED_WARNING = 'a broadcast could not be encoded and was dropped'
-const HAS_CLIENT_WARNING =
-  'a client has connected to an emit-only process, and gets no messages from other servers'
+const HAS_CLIENT_WARNING = 'a client was rejected'
+const EMIT_ONLY_ERROR =
+  'this server takes no clients, because they would miss the events of other servers: remove emitOnly'
 const SOCKET_STRIPPED_WARNING =
   'fetchSockets on another server got a socket without its auth or data, which could not be sent'
 
@@ -66,6 +67,7 @@ const SOCKET_STRIPPED_WARNING =
 export interface SocketNamespace {
   name: string
   sockets: Map<string, ServerSocket & LocalSocket>
+  use(middleware: (socket: unknown, next: (error: Error) => void) => void): unknown
   server: ClosableIo & { opts: { connectionStateRecovery?: StateRecoveryOptions } }
 }
 
@@ -118,6 +120,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#hubs = hubs
     this.#requestsTimeoutMs = requestsTimeoutMs
     this.#isEmitOnly = emitOnly
+    if (emitOnly) namespace.use((_, next) => next(this.#rejectClient()))
     const recovery = namespace.server.opts.connectionStateRecovery
     if (recovery && !emitOnly) this.recovery = this.#createRecovery(keepMsOf(recovery), recoveryBytesMax)
     this.#requests = new ServerRequests(this, this.#servers, () => this.#hub, heartbeatTimeoutMs)
@@ -138,6 +141,13 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       if (!this.#isInitialised && !this.isClosing)
         this.#cleanups.push(closeAdapterWithServer(namespace.server, this))
     })
+  }
+
+  /** Returns the error for a client of an emit-only process. */
+  #rejectClient(): Error {
+    const error = new Error(EMIT_ONLY_ERROR)
+    this.#warn(error, HAS_CLIENT_WARNING)
+    return error
   }
 
   #createRecovery(keepMs: number, bytesMax: number): Recovery {
@@ -195,7 +205,6 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#stopRetrying?.()
       this.#stopRetrying = this.#hubs.listen(() => () => {})
     }
-    if (this.#isEmitOnly && !this.#hasHadClients) this.#warn(new Error('emitOnly is set'), HAS_CLIENT_WARNING)
     this.#hasHadClients = true
     // Socket.IO lists a socket once it has passed the middlewares, and then joins it to its own room.
     const socket = (this.nsp as SocketNamespace).sockets.get(id)
