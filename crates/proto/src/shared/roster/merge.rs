@@ -6,7 +6,7 @@ use super::Roster;
 use super::merged::{GENERATION_AHEAD_MAX, Merged, Refusal};
 use super::shared::intern_profile;
 use crate::shared::member::{
-    Generation, INCARNATION_JUMP_MAX, Incarnation, Liveness, Member, MemberId, liveness_wins,
+    Generation, INCARNATION_JUMP_MAX, Incarnation, Liveness, Member, MemberId, Profile, liveness_wins,
 };
 use crate::time::{Mono, Now, Wall};
 
@@ -63,7 +63,7 @@ impl Roster {
             self.index(slot);
             self.add_to_counts(slot, liveness, now.mono);
             self.changes += 1;
-            self.retire_id(known.id, slot);
+            self.retire(&known, slot);
             return Merged::Replaced { old: known.id, was };
         }
         if p.id == self.me {
@@ -142,7 +142,7 @@ impl Roster {
     /// replaced (`J2`, `S7`).
     pub fn replace_own_instance(&mut self, now: Mono, generation: Generation, id: MemberId) {
         let Some(slot) = self.find_slot(self.me) else { return };
-        let old = self.me;
+        let old = self.slots[slot as usize].profile.clone();
         self.remove_from_counts(slot);
         self.unindex(slot);
         let s = &mut self.slots[slot as usize];
@@ -156,15 +156,16 @@ impl Roster {
         self.index(slot);
         self.add_to_counts(slot, Liveness::Alive, now);
         self.changes += 1;
-        self.retire_id(old, slot);
+        self.retire(&old, slot);
     }
 
-    /// Records that the member in `slot` is a new instance of the member that had the ID `old`.
-    fn retire_id(&mut self, old: MemberId, slot: u32) {
+    /// Records that the member in `slot` is a new instance of the member `old`.
+    fn retire(&mut self, old: &Profile, slot: u32) {
         if self.retired.len() >= RETIRED_IDS_MAX {
             self.retired.pop_first();
         }
-        self.retired.insert(old, slot);
+        self.retired.insert(old.id, slot);
+        self.first_generations.entry(slot).or_insert(old.generation);
     }
 
     /// Whether a newer instance with the same name has replaced `id`.
@@ -190,6 +191,7 @@ impl Roster {
         self.remove_from_counts(slot);
         self.unindex(slot);
         self.retired.retain(|_, s| *s != slot);
+        self.first_generations.remove(&slot);
         let s = &mut self.slots[slot as usize];
         let mut empty = (*s.profile).clone();
         empty.id = MemberId::NONE;

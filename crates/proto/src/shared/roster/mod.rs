@@ -19,7 +19,7 @@ pub use merged::{GENERATION_AHEAD_MAX, Merged, Refusal};
 pub use shared::share_profiles;
 
 use crate::rng::Rng;
-use crate::shared::member::{Incarnation, Liveness, Member, MemberId, Profile};
+use crate::shared::member::{Generation, Incarnation, Liveness, Member, MemberId, Profile};
 use crate::shared::record::{RecordHasher, RumorId};
 use crate::shared::rows_read;
 use crate::time::Mono;
@@ -76,6 +76,8 @@ pub struct Roster {
     evicted: Vec<Member>,
     /// The former IDs of restarted members, each with the slot of the new instance that has the same name.
     retired: BTreeMap<MemberId, u32>,
+    /// For the slots of restarted members, the generation of the first known process with that name.
+    first_generations: BTreeMap<u32, Generation>,
     /// Sum of the hashes of all live members. The Merkle root is derived from it.
     sum: u128,
     alive: usize,
@@ -125,6 +127,7 @@ impl Roster {
             dead: 0,
             evicted: Vec::new(),
             retired: BTreeMap::new(),
+            first_generations: BTreeMap::new(),
             sum: 0,
             alive: 0,
             changes: 0,
@@ -209,6 +212,12 @@ impl Roster {
     /// The new instance of the member that had the ID `id`, if that member has restarted.
     pub fn successor(&self, id: MemberId) -> Option<Member> {
         self.retired.get(&id).map(|&s| self.member(s))
+    }
+
+    /// The generation of the first known process that had this member's name.
+    pub fn first_generation(&self, profile: &Profile) -> Generation {
+        let first = self.find_slot(profile.id).and_then(|slot| self.first_generations.get(&slot));
+        first.copied().unwrap_or(profile.generation)
     }
 
     /// Name of the peer that advertises `address`, or of the newest one if there are several. Scans the whole
