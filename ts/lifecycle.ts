@@ -25,6 +25,7 @@ import type { Published } from './members/announcer.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
 import { logEvent } from './members/log-records.js'
+import { isLocalAddress, loopbackRejection } from './members/loopback.js'
 import { PortSharing, warnOfLoneWorker } from './members/port-sharing.js'
 import { READS_STREAMS } from './messages/transport.js'
 import { binding, type NativeCluster } from './native.js'
@@ -365,6 +366,8 @@ export class Lifecycle implements ComponentHost {
       case 'memberDied':
       case 'memberLeft':
         return joining.departed()
+      case 'loopbackRejected':
+        return this.#handleLoopbackRejection(event.remote)
       case 'seedLookupDue':
         return joining.lookUpSoon()
       case 'lockGranted':
@@ -398,6 +401,22 @@ export class Lifecycle implements ComponentHost {
       if (Array.isArray(seeds)) this.#firstJoin ??= this.components.joining.wait()
     }
     this.#pendingStartStep?.resolve()
+  }
+
+  /** Stops a member that other machines cannot reach. It leaves gracefully, because it may have written. */
+  #handleLoopbackRejection(remote: string): void {
+    if (this.#isStopping || this.#stopReason !== undefined) return
+    const isAlone = this.callOr(1, (native) => native.liveCount()) === 1
+    // The peer may not have noticed yet that this machine has a new address.
+    if (!isAlone && isLocalAddress(remote)) return
+    const error = loopbackRejection(remote)
+    if (isAlone && this.#pendingStartStep !== undefined) return this.stop(error)
+    this.#stopReason = error
+    if (this.#pendingStartStep === undefined) {
+      this.components.announcer.report(error)
+      this.components.log.alarm(`the member is leaving: ${error.message}`, 'Its calls will throw ERR_HEARSAY_STOPPED.')
+    }
+    void this.leave(undefined)
   }
 
   /** Whether this member is running and no live member has this address. */

@@ -64,6 +64,7 @@ export type PlainEvent =
   | { type: 'lockRefused'; request: number; code: string; message: string; holder: string }
   | { type: 'updateAdvanced'; request: number }
   | { type: 'seedLookupDue' }
+  | { type: 'loopbackRejected'; remote: string }
 
 /** Reads an event of this kind; undefined for one that is unknown. */
 export function readEvent(kind: number, reader: Reader): PlainEvent | undefined {
@@ -161,6 +162,8 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
       return { type: 'updateAdvanced', request: reader.number() }
     case 64:
       return { type: 'seedLookupDue' }
+    case 65:
+      return { type: 'loopbackRejected', remote: reader.text() }
     default:
       return undefined
   }

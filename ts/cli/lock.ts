@@ -1,6 +1,5 @@
 import { once } from 'node:events'
 import { constants } from 'node:os'
-import { Cluster } from '../cluster.js'
 import { codeOf, messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import type { Held } from '../coordination/lock.js'
@@ -9,6 +8,7 @@ import { ErrorResponse, pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { Job } from './job.js'
 import { readKeys } from './keys-file.js'
+import { startReachable } from './reachable.js'
 import { ignoredVariables } from './variables.js'
 
 /** Maximum wait for the lock, in seconds. */
@@ -58,15 +58,6 @@ async function findSeeds(context: Context, wait: number): Promise<string[]> {
   await waitUntilAgentCanLock(context, wait)
   const { members } = await client.request<{ members: { address: string }[] }>('v1/members')
   return members.slice(0, SEEDS_MAX).map(({ address }) => address)
-}
-
-/**
- * Chooses a bind address for these seeds: loopback if all are on loopback, and IPv6 if any of them needs it.
- */
-function chooseBindAddress(seeds: readonly string[]): string {
-  if (seeds.every((seed) => seed.startsWith('[::1]:'))) return '[::1]:0'
-  if (seeds.every((seed) => /^(?:127\.|localhost:)/.test(seed))) return '127.0.0.1:0'
-  return seeds.some((seed) => seed.startsWith('[')) ? '[::]:0' : '0.0.0.0:0'
 }
 
 function reportLingering(pids: readonly number[]): void {
@@ -153,9 +144,9 @@ const lock: Command = {
         ended.abort()
       })
     const signal = AbortSignal.any([context.signal, ended.signal])
-    const cluster = await Cluster.start({
+    const options = {
       cluster: args.text('cluster'),
-      bind: args.text('bind') ?? chooseBindAddress(seeds),
+      bind: args.text('bind'),
       seeds,
       // Omit `keys` instead of passing undefined, which `health()` would report as a probably unset
       // environment variable.
@@ -163,7 +154,8 @@ const lock: Command = {
       tags: { role: 'lock' },
       // This machine may vanish with its job, and must not take the quorum along.
       locks: { voter: false },
-    })
+    }
+    const cluster = await startReachable(options, 0)
     try {
       await cluster.ready({ members: 2, timeoutMs: Math.ceil(joinS * 1_000), signal }).catch((error) => {
         if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error

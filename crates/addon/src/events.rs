@@ -124,6 +124,8 @@ kinds! {
     63 UpdateAdvanced(request: number) control;
     /// All seeds may have exited, so the seed function must be called now.
     64 SeedLookupDue();
+    /// This member advertises loopback, which the member at `remote` cannot reach.
+    65 LoopbackRejected(remote: text);
 }
 
 /// What the caller must do after it has added an event to [`EventQueue`].
@@ -301,6 +303,9 @@ impl EventQueue {
                 };
                 w.number(request as f64).text(code).text(&message).text(holder.as_deref().unwrap_or_default())
             }),
+            Event::LoopbackRejected { remote } => {
+                self.pack(Kind::LoopbackRejected, |w| w.text(&remote.to_string()))
+            }
             Event::SeedLookupDue => self.pack(Kind::SeedLookupDue, |w| w),
             Event::LockTerm(_) | Event::BlockedChanged => Wake::No,
         }

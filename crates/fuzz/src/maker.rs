@@ -228,6 +228,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 67] = [
     |m| Message::Inquiry { name: m.any(), address: m.any() },
     |m| Message::ClockReport { wall_ms: m.any() },
     |_| Message::NoStream,
+    |m| Message::LoopbackRejected { remote: m.any() },
     |_| Message::RumorPoll,
     |m| {
         let mut entries = Vec::new();

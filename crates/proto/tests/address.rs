@@ -26,6 +26,8 @@ struct Host {
     port: u16,
     ips: Vec<IpAddr>,
     chosen: Vec<SocketAddr>,
+    /// The remote members that were named when peers rejected this member's loopback address.
+    rejected_for: Vec<SocketAddr>,
     wait: Mono,
 }
 
@@ -73,7 +75,14 @@ impl World {
         }
         let seeds = seed.map(|ip| Seed { name: ip.to_owned(), addresses: Ok(vec![at(ip)]) });
         gossip.join(self.clock(), seeds.into_iter().collect());
-        self.hosts.push(Host { gossip, port, ips, chosen: Vec::new(), wait: Mono(0) });
+        self.hosts.push(Host {
+            gossip,
+            port,
+            ips,
+            chosen: Vec::new(),
+            rejected_for: Vec::new(),
+            wait: Mono(0),
+        });
         self.drain(host);
         host
     }
@@ -89,6 +98,10 @@ impl World {
                 }
                 Output::Transmit { to } => self.deliver(host, to, &bytes),
                 Output::Event(Event::AddressChosen { address, .. }) => self.hosts[host].chosen.push(address),
+                Output::Event(Event::LoopbackRejected { remote }) => {
+                    self.hosts[host].rejected_for.push(remote);
+                    self.hosts[host].gossip.leave(now, Duration::from_secs(2));
+                }
                 Output::Open { stream, .. } => {
                     let now = self.clock();
                     self.hosts[host].gossip.handle_stream_closed(now, stream);
@@ -280,4 +293,47 @@ fn workers_stay_together_when_a_route_to_their_seeds_appears() {
     world.run(LONG);
     assert_eq!([0, 1].map(|host| world.address(host).ip()), [at("10.0.0.1").ip(); 2]);
     assert_eq!([0, 1, 2].map(|host| world.alive(host)), [3; 3]);
+}
+
+/// Adds a server and a member on loopback to the machine 10.0.0.1. `between` runs before the second one starts.
+fn server_and_script(between: impl FnOnce(&mut World)) -> (World, usize) {
+    let mut world = World::new();
+    world.add(&["10.0.0.1", "127.0.0.1"], None, true);
+    between(&mut world);
+    world.run(LONG);
+    let script = world.add_at(PORT + 1, &["127.0.0.1", "10.0.0.1"], Some("127.0.0.1"), false);
+    world.run(LONG);
+    (world, script)
+}
+
+#[test]
+fn member_on_loopback_is_not_admitted_to_a_cluster_of_several_machines() {
+    let (world, script) = server_and_script(|world| _ = world.add(&["10.0.0.2"], Some("10.0.0.1"), true));
+    assert_eq!(world.hosts[script].rejected_for.first(), Some(&at("10.0.0.2")));
+    assert_eq!([0, 1].map(|host| world.hosts[host].gossip.members().len()), [2; 2]);
+}
+
+#[test]
+fn member_on_loopback_stays_until_a_second_machine_joins() {
+    let (mut world, script) = server_and_script(|_| {});
+    assert_eq!((world.alive(0), world.alive(script)), (2, 2));
+    let remote = world.add(&["10.0.0.2"], Some("10.0.0.1"), true);
+    world.run(Duration::from_secs(3));
+    assert_eq!(world.hosts[script].rejected_for.first(), Some(&at("10.0.0.2")));
+    for host in [0, remote] {
+        let members = world.hosts[host].gossip.members();
+        let live = members.iter().filter(|member| member.liveness.is_live());
+        assert_eq!(Vec::from_iter(live.map(|member| member.address().port())), [PORT; 2]);
+    }
+}
+
+#[test]
+fn member_on_loopback_joins_members_on_several_interfaces_of_its_machine() {
+    let mut world = World::new();
+    world.add(&["10.0.0.1", "172.17.0.1", "127.0.0.1"], None, true);
+    world.add_at(PORT + 2, &["172.17.0.1", "10.0.0.1", "127.0.0.1"], Some("10.0.0.1"), false);
+    world.run(LONG);
+    let script = world.add_at(PORT + 1, &["127.0.0.1", "10.0.0.1", "172.17.0.1"], Some("127.0.0.1"), false);
+    world.run(LONG);
+    assert_eq!((world.alive(script), world.hosts[script].rejected_for.len()), (3, 0));
 }

@@ -45,6 +45,7 @@ impl DatagramSummary {
             }
             Message::Challenge { .. }
             | Message::Welcome { .. }
+            | Message::LoopbackRejected { .. }
             | Message::Record { hop: HOP_REFUSED, .. } => {
                 self.has_join_message = true;
             }

@@ -108,6 +108,9 @@ impl Gossip {
             return self.end_leave(now);
         }
         let claim = self.own_liveness_claim();
+        if let Some(to) = self.loopback.rejected_by {
+            self.post_claim(to, claim.clone());
+        }
         self.rumors.put_claim(now, claim, &mut self.rng);
         // Announce the leave through the relay tree too, which reaches all members within milliseconds. The
         // gossip above covers members that the tree misses.

@@ -31,6 +31,7 @@ mod leave;
 mod liveness_connections;
 mod locks;
 mod logging;
+mod loopback;
 mod merge;
 mod messages;
 mod mtu;
@@ -201,6 +202,7 @@ pub struct Gossip {
     pull_source: Option<(MemberId, SocketAddr)>,
     locking: locks::Locking,
     voters: voters::Voters,
+    loopback: loopback::Loopback,
     /// Whether this member has stopped because of a name conflict.
     conflicted: bool,
 }
@@ -282,6 +284,7 @@ impl Gossip {
             pull_source: None,
             locking: locks::Locking::new(locks),
             voters: voters::Voters::default(),
+            loopback: loopback::Loopback::default(),
             conflicted: false,
             rng,
             config,

@@ -177,6 +177,10 @@ pub enum Event {
     NameConflict {
         other: Member,
     },
+    /// This member advertises loopback, and must leave because the member at `remote` runs on another machine (`J12`).
+    LoopbackRejected {
+        remote: SocketAddr,
+    },
     /// Peers have declared this member dead or removed it, although it was running. It rejoins by itself (`D13`).
     DeclaredDead(Member),
     /// This member has removed values after a long absence (`S7`).

@@ -150,6 +150,7 @@ async fn start_on_runtime(
         seed,
         now_since(origin),
     )?);
+    gossip.use_machine_ips(interfaces::all().into_iter().map(|(_, interface)| interface.ip).collect());
     if let Some(found) = found.clone() {
         gossip.handle_local(now_since(origin), found);
     }
@@ -234,7 +235,6 @@ fn restore(
     if let Some(id) = network_namespace() {
         gossip.use_network_namespace(id);
     }
-    gossip.use_machine_ips(interfaces::all().into_iter().map(|(_, interface)| interface.ip).collect());
     restore_rows(&mut gossip, &mut store, origin)?;
     let batch = gossip.persist_own(now_since(origin));
     store.write(&batch.writes).map_err(|failure| failure.at(&store.path))?;

@@ -146,6 +146,16 @@ impl OwnAddress {
         self.local.as_ref().is_some_and(|local| local.has(ip))
     }
 
+    /// Whether this machine has this address, or had it before the last change of its interfaces.
+    pub fn has_or_had_interface(&self, ip: IpAddr) -> bool {
+        self.has_interface(ip) || self.last_interfaces.iter().any(|interface| interface.ip == ip)
+    }
+
+    /// Whether the advertised address may change to any interface that appears.
+    pub fn may_move(&self) -> bool {
+        self.local.as_ref().is_some_and(|local| !local.only)
+    }
+
     /// Handles the runtime's report of this machine's network interfaces, and returns the address to
     /// advertise if one was chosen.
     ///

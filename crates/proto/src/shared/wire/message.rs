@@ -699,6 +699,8 @@ messages! {
         102 "saved_term" SavedTerm(report: Box<SavedTerm>),
         /// With manual bootstrap, reports which directories of the last voters have returned (`L33`).
         103 "directories" Directories(report: Box<Directories>),
+        /// Rejects a member that advertises loopback, because the member at `remote` runs on another machine (`J12`).
+        104 "loopback_rejected" LoopbackRejected { remote: SocketAddr },
     }
 }
 

@@ -176,6 +176,7 @@ fn messages() -> Vec<Message> {
         Message::Inquiry { name: "api-1".into(), address: four.1 },
         Message::ClockReport { wall_ms: 1_790_000_000_000 },
         Message::NoStream,
+        Message::LoopbackRejected { remote: four.1 },
         Message::RumorPoll,
         Message::DirectTo { to: id, seq, topic, payload },
         Message::Reserve { key_hash: 7, stamp: Stamp(9 << 16), held: None },
