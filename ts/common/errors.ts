@@ -289,7 +289,8 @@ export async function untilAborted<T>(promise: Promise<T>, signal: AbortSignal |
   let abort = (): void => {}
   const aborted = new Promise<never>((_, reject) => {
     abort = () => reject(new AbortError(signal.reason))
-    onAbort(signal, abort)
+    if (signal.aborted) abort()
+    else onAbort(signal, abort)
   })
   try {
     return await Promise.race([promise, aborted])
