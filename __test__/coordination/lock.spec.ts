@@ -1,6 +1,7 @@
 import { getEventListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
+import { untilAborted } from '../../ts/common/errors.js'
 import { type LeadHost, lead } from '../../ts/coordination/lead.js'
 import { type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Cluster, type Held } from '../../ts/index.js'
@@ -186,6 +187,43 @@ test('the function does not run if the lock is aborted or lost just as it is gra
   locks.deliver({ type: 'lockLost', request: 7 })
   t.is(code(await t.throwsAsync(lost)), 'ERR_HEARSAY_LOCK_LOST')
 })
+
+for (const resyncs of [true, false]) {
+  const title = resyncs ? 'keeps no lock' : 'stops waiting for the state'
+  test(`a call that is aborted at any moment after a grant that it cannot use ${title}`, async (t) => {
+    for (let ticks = 0; ticks < 12; ticks++) {
+      const requests = new Set<number>()
+      let [last, isSynced] = [0, true]
+      const native = {
+        lock: () => {
+          requests.add(++last)
+          return last
+        },
+        unlock: (request: number) => requests.delete(request),
+        holdsLock: () => true,
+      }
+      const synced = (_timeoutMs: number, signal: AbortSignal) =>
+        untilAborted(resyncs ? Promise.resolve() : new Promise(() => {}), signal)
+      const locks = new Locks({
+        native: () => native,
+        isSynced: () => isSynced,
+        synced,
+      } as unknown as LockHost)
+      const control = new AbortController()
+      let outcome = 'pending'
+      locks.lock('', 'key', { signal: control.signal }).catch(({ name }) => {
+        outcome = name
+      })
+      // The member was partitioned, so it releases the grant, catches up and sends a second request.
+      isSynced = false
+      locks.deliver({ type: 'lockGranted', request: 1, token: 1 })
+      for (let n = 0; n < ticks; n++) await null
+      control.abort()
+      await new Promise(setImmediate)
+      t.deepEqual([outcome, [...requests]], ['AbortError', []], `after ${ticks} microtasks`)
+    }
+  })
+}
 
 test('repeated terms of a leader leak no listeners', async (t) => {
   const listeners: number[] = []

@@ -438,6 +438,8 @@ export class Locks {
     full: string,
     { timeoutMs, deadline, signal }: { timeoutMs: number; deadline: number; signal: AbortSignal | undefined },
   ): Promise<Lease> {
+    // `onAbort` misses an abort between two requests of one call, so nothing would release the grant.
+    throwIfAborted(signal)
     let request: number | undefined
     let abort = (): void => {}
     try {
