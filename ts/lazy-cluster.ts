@@ -9,6 +9,7 @@ import { isNextBuild, starters } from './first-use.js'
 import { leaveAtExit } from './operation/leave-now.js'
 import { environmentOptions, nameVariable } from './options/environment.js'
 import type { ClusterOptions } from './options/options.js'
+import { checkStartOptions } from './options/unsafe.js'
 
 /**
  * A function that resolves with this process's member, and starts it at the first call. Every integration
@@ -60,6 +61,16 @@ const CLUSTER_IDENTITY_OPTIONS = ['bind', 'advertise', 'seeds', 'keys', 'cluster
  * are none.
  */
 export const configuredOptions = (): ClusterOptions | undefined => slot.options ?? environmentOptions()
+
+/** @internal Throws what a start of this process's member would throw about its options, without starting it. */
+export function checkProcessOptions(): void {
+  if (slot.start !== undefined) return
+  try {
+    checkStartOptions(configuredOptions())
+  } catch (error) {
+    throw slot.options === undefined ? nameVariable(error) : error
+  }
+}
 
 function announcedMember(): Cluster | undefined {
   const { cluster, isProvisional } = slot.start ?? {}

@@ -31,13 +31,7 @@ import { binding, type NativeCluster } from './native.js'
 import type { Metrics } from './operation/metrics/metrics.js'
 import type { OperatedCluster } from './operation/operated.js'
 import { serveOperators } from './operation/operator/attach.js'
-import {
-  type CheckedOptions,
-  nativeOptions,
-  openAddress,
-  startFailure,
-  UNENCRYPTED_WARNING,
-} from './options/check.js'
+import { type CheckedOptions, nativeOptions, startFailure } from './options/check.js'
 import { warnOfMistakes } from './options/mistakes.js'
 
 /** The default timeout of each phase of `leave` on a LAN. */
@@ -159,7 +153,7 @@ export class Lifecycle implements ComponentHost {
    * Waits until the addon's driver thread has started, and then for the first attempt to join the cluster.
    */
   async start(): Promise<void> {
-    const { signal, seeds, bind, joinTimeoutMs } = this.#options
+    const { signal, seeds, joinTimeoutMs } = this.#options
     const { health, joining, log, waiters } = this.components
     const started = deferred<void>()
     this.#pendingStartStep = started
@@ -174,7 +168,6 @@ export class Lifecycle implements ComponentHost {
       log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
       const joined = deferred<void>()
       this.#pendingStartStep = joined
-      if (openAddress(this.#options, this.native, false)) log.write('warn', { bind }, UNENCRYPTED_WARNING)
       warnOfMistakes(this.#options, log)
       warnOfLoneWorker(this.#options, log, () => this.callOr(0, (native) => native.liveCount()) === 1)
       warnOfReadableStore(this.#options.storage?.path, log)

@@ -13,7 +13,17 @@ import { until } from '../support/until.js'
 staggerTests()
 
 test('an agent keeps running after its stdout is closed, and does not warn about keys or tokens', async (t) => {
-  const agent = start(['agent', '--bind', '0.0.0.0:0', '--http', '127.0.0.1:0', '--log-level', 'debug'])
+  const agent = start([
+    'agent',
+    '--bind',
+    '0.0.0.0:0',
+    '--set',
+    'keys=none',
+    '--http',
+    '127.0.0.1:0',
+    '--log-level',
+    'debug',
+  ])
   const [url = ''] = (await agent.printed(/\n/)).split(' ')
   agent.process.stdout?.destroy()
   const http = { HEARSAY_HTTP: url }

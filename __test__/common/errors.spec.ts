@@ -79,7 +79,7 @@ const calls: Record<string, (cluster: Cluster) => Promise<unknown>> = {
     await cluster.join(['127.0.0.1:9'], { timeoutMs: 1 })
   },
   async start({ self }) {
-    await Cluster.start({ bind: '192.0.2.1:1', name: self.name })
+    await Cluster.start({ bind: '192.0.2.1:1', keys: ['none'], name: self.name })
   },
 }
 

@@ -107,31 +107,6 @@ test('member-dead ends when another member takes the address, or after forceLeav
   t.true(Number(a.member('c')?.goneAt) > 0)
 })
 
-test('undefined keys on a public address are reported on stderr and by health()', async (t) => {
-  const start = (options: string): string => `
-    const cluster = await Cluster.start(${options})
-    const { healthy, problems } = cluster.health()
-    console.log(JSON.stringify({ healthy, codes: problems.map(({ code }) => code) }))
-    await cluster.stop()`
-  const open = await child(
-    start("{ name: 'a', bind: '0.0.0.0:0', keys: process.env.NO_SUCH_KEYS?.split(',') }"),
-  )
-  t.deepEqual(JSON.parse(open.stdout), { healthy: true, codes: ['no-keys'] }, open.stderr)
-  t.regex(
-    open.stderr,
-    /^hearsay: a: `keys` is undefined, and other machines can reach 0\.0\.0\.0:\d+: .*\. Set the variable/m,
-  )
-  for (const meant of [
-    "{ bind: '0.0.0.0:0' }",
-    '{ keys: undefined }',
-    "{ bind: 'localhost:0', keys: undefined }",
-  ]) {
-    const { stdout, stderr } = await child(start(meant))
-    t.deepEqual(JSON.parse(stdout), { healthy: true, codes: [] }, meant)
-    t.is(stderr, '', meant)
-  }
-})
-
 test('leaders and responders that fail repeatedly are counted by name and reported by health()', async (t) => {
   await using a = await Cluster.start({ name: 'a', logger: {} })
   a.respond('ask', () => {
@@ -275,7 +250,7 @@ test('printing a problem to a closed stderr does not crash the process', async (
     const printed = new Promise((resolve) => {
       process.stderr.write = (...given) => resolve(write(...given))
     })
-    const c = await Cluster.start({ bind: '0.0.0.0:0', keys: undefined })
+    const c = await Cluster.start({ cluster: 'with a line end\\n' })
     await printed
     await c.stop()
     process.exitCode = 7`

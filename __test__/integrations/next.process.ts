@@ -2,7 +2,7 @@
 
 import type { NextCacheHandler } from '../../ts/cache/next/static.js'
 import { Cluster } from '../../ts/index.js'
-import { CacheHandler, getCluster, setCluster, shareTags } from '../../ts/integrations/next.js'
+import { CacheHandler, getCluster, setCluster, shareTags, withHearsay } from '../../ts/integrations/next.js'
 import { answer } from '../support/calls.mjs'
 
 const pages = new Map<string, { tags: string[]; text: string; madeAt: number }>()
@@ -46,6 +46,7 @@ answer({
   /** Makes the calls that Next.js makes under `withHearsay`. */
   revalidateAll: (tags: string[]) =>
     Promise.all([CacheHandler.updateTags(tags), new Sharing({}).revalidateTag(tags)]),
+  configure: async (phase: string) => Object.keys(await withHearsay()(phase)),
   heard: () => heard,
   known: () => known,
   address: async () => (await getCluster())?.self.address,

@@ -98,3 +98,25 @@ test('tags are shared over a cluster passed to setCluster(), and stay local with
   await building.call('get', '/prices')
   t.is(await building.call('address'), undefined)
 })
+
+test('an instance without keys exits when it starts or gets a request, but not during a build', async (t) => {
+  const keyless = { HEARSAY_BIND: '0.0.0.0:0' }
+  const exited = { message: /ended with 1$/ }
+  const configured = await instance(t, keyless)
+  await t.notThrowsAsync(configured.call('configure', 'phase-production-build'))
+  await t.throwsAsync(configured.call('configure', 'phase-production-server'), exited)
+  const manual = await instance(t, keyless)
+  await t.throwsAsync(manual.call('get', '/prices'), exited)
+  const standalone = instance(t, { ...keyless, __NEXT_PRIVATE_STANDALONE_CONFIG: '{}' })
+  await t.throwsAsync(
+    standalone.then((started) => started.call('heard')),
+    exited,
+  )
+  const trusting = await instance(t, {
+    ...keyless,
+    HEARSAY_KEYS: 'none',
+    __NEXT_PRIVATE_STANDALONE_CONFIG: '{}',
+  })
+  await trusting.call('configure', 'phase-production-server')
+  t.is(await trusting.call('get', '/prices'), 'as built')
+})

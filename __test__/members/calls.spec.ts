@@ -19,6 +19,7 @@ test('peers see and reach the advertise address', async (t) => {
     name: 'b',
     profile: 'local',
     bind: `0.0.0.0:${free}`,
+    keys: ['none'],
     advertise,
     seeds: [a.self.address],
   })
@@ -77,7 +78,9 @@ test('log lines carry the cluster and the member name, and a logger that throws 
     const logger = { warn: () => { throw new Error('a full disk') } }
     const thrown = []
     process.on('uncaughtException', (error) => thrown.push(error.message))
-    const open = await Cluster.start({ name: 'a', bind: '0.0.0.0:0', logger })
+    const open = await Cluster.start({ name: 'a', logger })
+    open.respond('fails', () => { throw new Error('no ink') })
+    await open.request('a', 'fails').catch(() => {})
     while (thrown.length === 0) await new Promise(setImmediate)
     console.log(open.size, thrown.join())
     await open.stop()`)

@@ -178,7 +178,7 @@ test('start() rejects an invalid option, a port in use and a non-local address',
   })
   t.regex(error?.message ?? '', new RegExp(`127\\.0\\.0\\.1:${port}`))
   server.close()
-  await t.throwsAsync(Cluster.start({ bind: '192.0.2.1:0' }), { code: 'ERR_HEARSAY_BIND' })
+  await t.throwsAsync(Cluster.start({ bind: '192.0.2.1:0', keys: ['none'] }), { code: 'ERR_HEARSAY_BIND' })
 })
 
 test('a new member with a name that is in use fails to start, or stops once it detects the conflict', async (t) => {
@@ -325,17 +325,6 @@ test('members that share an encryption key join', async (t) => {
   const keys = [Buffer.alloc(32, 7).toString('base64')]
   await using tc = await createTestCluster(2, { keys })
   t.is(tc.clusters[0]?.size, 2)
-})
-
-test('binding a public address without keys logs one warning', async (t) => {
-  const warnings: string[] = []
-  const logger = { warn: (_: object, message: string) => warnings.push(message) }
-  const open = await Cluster.start({ bind: '0.0.0.0:0', logger })
-  await open.stop()
-  t.is(warnings.filter((message) => /without encryption keys/.test(message)).length, 1)
-  const sealed = await Cluster.start({ bind: '0.0.0.0:0', keys: [new Uint8Array(32).fill(3)], logger })
-  await sealed.stop()
-  t.is(warnings.filter((message) => /without encryption keys/.test(message)).length, 1)
 })
 
 test.serial('heartbeats continue while the event loop is blocked', async (t) => {

@@ -44,7 +44,7 @@ test(
 test(
   'the process exits after a failed start',
   ends,
-  `await Cluster.start({ bind: '192.0.2.1:0' }).catch((e) => console.log(e.code))`,
+  `await Cluster.start({ bind: '192.0.2.1:0', keys: ['none'] }).catch((e) => console.log(e.code))`,
   'ERR_HEARSAY_BIND\n',
 )
 test(

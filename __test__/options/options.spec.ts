@@ -490,6 +490,9 @@ test('an error from the addon names the option', async (t) => {
   const refused = { advertise: 'no-such-interface', bind: 'name.invalid:0' }
   for (const [name, value] of Object.entries(refused)) {
     const message = new RegExp(`^${name}: ${value} does not resolve`)
-    await t.throwsAsync(Cluster.start({ [name]: value }), { code: 'ERR_HEARSAY_RESOLVE', message })
+    await t.throwsAsync(Cluster.start({ [name]: value, keys: ['none'] }), {
+      code: 'ERR_HEARSAY_RESOLVE',
+      message,
+    })
   }
 })

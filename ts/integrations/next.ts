@@ -18,6 +18,10 @@ export type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } fr
 const loadNodeRuntime = (): Promise<typeof import('./next/node-runtime.js')> | undefined =>
   process.env.NEXT_RUNTIME === 'edge' ? undefined : import('./next/node-runtime.js')
 
+// The standalone output never calls `withHearsay`, but loads this file as its cache handler when it starts.
+if (process.env.__NEXT_PRIVATE_STANDALONE_CONFIG !== undefined)
+  void loadNodeRuntime()?.then((node) => node.exitIfMisconfigured())
+
 /**
  * Shares revalidations over your own cluster, instead of one configured by environment variables.
  *
@@ -112,6 +116,7 @@ export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]
   return async (...given) => {
     const own = await (typeof config === 'function' ? config(...given) : config)
     const node = await loadNodeRuntime()
+    if (given[0] === 'phase-production-server') node?.exitIfMisconfigured()
     const handler = node?.handlerPath()
     const external = [...(own.serverExternalPackages ?? []), ...(node?.importNames() ?? [])]
     return {

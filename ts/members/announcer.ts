@@ -25,7 +25,6 @@ const SEED_WARNING_DELAY_MS = 10_000
 /** Warnings that are also printed to stderr, because they would go unnoticed without a logger. */
 const STDERR_WARNINGS: ReadonlySet<ProblemCode> = new Set([
   'deployment-size-exceeded',
-  'no-keys',
   'http-unprotected',
   'memory-low',
   'store-filling',

@@ -21,7 +21,7 @@ import { fromNative, type HearsayError } from '../common/errors.js'
 import { LEVELS, type Logger } from '../common/log.js'
 import { tags } from '../common/member.js'
 import { signal } from '../common/wait.js'
-import type { NativeCluster, StartOptions } from '../native.js'
+import type { StartOptions } from '../native.js'
 import { consistentGossip, engineGossip, mode } from './gossip.js'
 import type { ClusterOptions, PhiModel } from './options.js'
 
@@ -167,6 +167,12 @@ export const keys: Check<Uint8Array[]> = (value, path) => {
   })
 }
 
+/** Whether the option `keys` is `['none']`, which turns encryption off. */
+export const isNoKeys = (value: unknown): boolean =>
+  Array.isArray(value) && value.length === 1 && typeof value[0] === 'string' && value[0].trim() === 'none'
+
+const keysOrNone: Check<Uint8Array[]> = (value, path) => (isNoKeys(value) ? [] : keys(value, path))
+
 const demers = object({ feedback: boolean, loss: oneOf('coin', 'counter'), k: integer(1, 255) })
 
 /** Checks the option `gossip.rumor`: `adaptive`, or an object that has all three settings. */
@@ -229,7 +235,7 @@ const cluster = object(
     advertise: advertised,
     seeds,
     tags,
-    keys,
+    keys: keysOrNone,
     profile: oneOf('local', 'lan', 'wan'),
     gossip: consistentGossip(gossip),
     failureDetector: object({
@@ -307,8 +313,6 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   profile: 'local' | 'lan' | 'wan'
   codec: Codec
   joinTimeoutMs: number
-  /** Whether `keys` was passed as undefined, which suggests an unset environment variable. */
-  lacksKeys: boolean
   /** Whether `storage.path` started with `~` before it was made absolute. */
   hasTildePath: boolean
   /** See {@link EXTENDS_LEASES}. */
@@ -340,7 +344,6 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
     seeds: checked.seeds ?? [],
     tags: checked.tags ?? {},
     keys: checked.keys ?? [],
-    lacksKeys: options !== undefined && 'keys' in options && options.keys === undefined,
     hasTildePath: options?.storage?.path.startsWith('~') === true,
     extendsLeases: [options ?? {}, globalThis].some((scope) => Reflect.get(scope, EXTENDS_LEASES) === true),
     profile: checked.profile ?? 'lan',
@@ -368,25 +371,6 @@ export function isLoopback(bind: string): boolean {
   return /^(?:127\.\d+\.\d+\.\d+|localhost|\[::1\]):\d+$/.test(bind)
 }
 
-/** The log message for a member that other machines can reach and whose options omit `keys`. */
-export const UNENCRYPTED_WARNING =
-  'bound to a network address without encryption keys: any host that can reach it can join'
-
-/**
- * Returns the bound address if other machines can reach it and the member has no keys, and otherwise
- * undefined. `named` selects the case: `keys` was passed as undefined, which suggests an unset variable, or
- * it was omitted.
- */
-export function openAddress(
-  { keys, lacksKeys }: CheckedOptions,
-  native: Pick<NativeCluster, 'localAddress'>,
-  named: boolean,
-): string | undefined {
-  if (keys.length > 0 || lacksKeys !== named) return undefined
-  const bound = native.localAddress()
-  return isLoopback(bound) ? undefined : bound
-}
-
 /** Formats an option's value for `Config::set` in Rust. */
 const textOf = (value: unknown): string =>
   typeof value === 'object' && value !== null ? Object.values(value).join(' ') : String(value)
@@ -394,7 +378,7 @@ const textOf = (value: unknown): string =>
 /** The checked options in the form that the addon takes. */
 export function nativeOptions(options: CheckedOptions): StartOptions {
   const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, ...others } = options
-  const { codec, logger, signal, lacksKeys, hasTildePath, extendsLeases, ...settings } = others
+  const { codec, logger, signal, hasTildePath, extendsLeases, ...settings } = others
   if (settings.gossip !== undefined) settings.gossip = engineGossip(settings.gossip)
   // `bytesPerSecondMax`, if set, is also the default limit for messages.
   const messageBytesPerSecondMax = settings.bandwidth?.bytesPerSecondMax

@@ -19,9 +19,6 @@ const numeric = (text: string): number => (Number.isNaN(Number(text)) ? text : N
  * Reads cluster options from `HEARSAY_SEEDS`, `HEARSAY_KEYS`, `HEARSAY_BIND`, `HEARSAY_ADVERTISE`,
  * `HEARSAY_CLUSTER`, `HEARSAY_NAME`, `HEARSAY_BOOTSTRAP_EXPECT` and `HEARSAY_DEPLOYMENT_SIZE`. Returns
  * undefined if neither seeds nor a bind address are set.
- *
- * Without `HEARSAY_KEYS`, `keys` is explicitly undefined, so `health()` warns if other machines can reach the
- * member. `HEARSAY_KEYS=none` opts out of encryption.
  */
 export function environmentOptions(env: NodeJS.ProcessEnv = process.env): ClusterOptions | undefined {
   const [seeds, keys] = [list(env.HEARSAY_SEEDS), list(env.HEARSAY_KEYS)]
@@ -37,7 +34,7 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
   }
   return {
     seeds,
-    ...(keys.join() === 'none' ? {} : { keys: keys.length === 0 ? undefined : keys }),
+    ...(keys.length === 0 ? {} : { keys }),
     bind: bind ?? '0.0.0.0:7946',
     ...(advertise === undefined ? {} : { advertise }),
     ...(cluster === undefined ? {} : { cluster }),

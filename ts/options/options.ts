@@ -33,8 +33,8 @@ export interface ClusterOptions {
    */
   cluster?: string | undefined
   /**
-   * The `host:port` to listen on, for UDP and TCP. Use `'0.0.0.0:7946'` to reach other machines. A free port
-   * is chosen for port 0, or if a member of the same cluster has the port. Default `'127.0.0.1:0'`.
+   * The `host:port` to listen on, for UDP and TCP. Use `'0.0.0.0:7946'` and `keys` to reach other machines. A
+   * free port is chosen for port 0, or if a member of the same cluster has the port. Default `'127.0.0.1:0'`.
    */
   bind?: string | undefined
   /**
@@ -56,8 +56,8 @@ export interface ClusterOptions {
   tags?: Readonly<Record<string, string | undefined>> | undefined
   /**
    * 1 to 16 encryption keys of 32 bytes, as `Uint8Array` or base64; surrounding whitespace is ignored. The
-   * first key encrypts, and all keys decrypt (SECURITY.md). Without keys, traffic is neither encrypted nor
-   * authenticated. Default none.
+   * first key encrypts, and all keys decrypt (SECURITY.md). Required unless `bind` is a loopback address.
+   * `['none']` turns off encryption and authentication, for a network that you trust. Default none.
    */
   keys?: readonly (Uint8Array | string)[] | undefined
   /**

@@ -12,6 +12,7 @@ const LOCKER = nodeCommand(new URL('../trials/lock-holder.mjs', import.meta.url)
 const SETTLE_MS = 3_000
 
 const ip = (n) => `10.9.0.${n}`
+const ON_NETWORK = { bind: `0.0.0.0:${PORT}`, keys: ['none'] }
 const seeds = (count) => Array.from({ length: count }, (_, i) => `${ip(i + 1)}:${PORT}`)
 
 /** Starts a process on each of four machines, and a member in the first three. The third holds the lock `key`, which the first has granted. */
@@ -22,7 +23,7 @@ async function threeAndASpare(lab) {
   for (const member of all) lab.members.set(member.name, member)
   await ask(all, 'loaded')
   const three = all.slice(0, 3)
-  await ask(three, 'start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(3) })
+  await ask(three, 'start', { ...ON_NETWORK, seeds: seeds(3) })
   await ask(three, 'ready', 3)
   await all[0].call('hold', 'first')
   await sleep(SETTLE_MS)
@@ -41,8 +42,8 @@ async function workerWithoutServer(lab) {
     return Object.assign(member, { port: address.split(':')[1] })
   }
   const storage = { path: temporary('server') }
-  const startServer = () => start('m1', { bind: `0.0.0.0:${PORT}`, storage })
-  const startWorker = () => start('m2', { bind: '0.0.0.0:0' })
+  const startServer = () => start('m1', { ...ON_NETWORK, storage })
+  const startWorker = () => start('m2', { ...ON_NETWORK, bind: '0.0.0.0:0' })
   const [server, worker] = [await startServer(), await startWorker()]
   await ask([server, worker], 'ready', 2)
   check('token' in (await worker.call('hold', 'key')), 'no lock before the stop')
@@ -59,7 +60,7 @@ export const exits = {
     lab.ip('m4', 'addr flush dev lan')
     lab.ip('m4', `addr add ${ip(3)}/24 dev lan`)
     for (const { name } of [keeper, waiter]) lab.ip(name, 'neigh flush all')
-    await spare.call('start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(3) })
+    await spare.call('start', { ...ON_NETWORK, seeds: seeds(3) })
     check('token' in (await granted), 'the lock did not fail over')
     check(!(await holder.call('holds', 'key')), 'the lock has two holders')
   },
@@ -72,7 +73,7 @@ export const exits = {
     for (const member of all) lab.members.set(member.name, member)
     await ask(all, 'loaded')
     const [old, holder, fresh] = [all.slice(0, 3), all[3], all.slice(4)]
-    const options = { bind: `0.0.0.0:${PORT}`, seeds: [`seeds.test:${PORT}`] }
+    const options = { ...ON_NETWORK, seeds: [`seeds.test:${PORT}`] }
     await ask([...old, holder], 'start', options)
     await ask([...old, holder], 'ready', 4)
     check('token' in (await holder.call('hold', 'key')), 'no lock before the deployment')
@@ -111,7 +112,7 @@ export const exits = {
     const start = async (machine, name) => {
       const member = new MemberProcess(name, [...lab.launcher(machine), ...LOCKER])
       lab.members.set(name, member)
-      await member.call('start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(1), deploymentSize: 2 })
+      await member.call('start', { ...ON_NETWORK, seeds: seeds(1), deploymentSize: 2 })
       return member
     }
     // The second worker gets a random port, so no later process takes over its address.
@@ -163,7 +164,7 @@ export const exits = {
       lab.run(`m${n}`, ['sysctl', '-qw', 'net.ipv4.icmp_ratelimit=0'])
       lab.filter(`m${n}`, `${from} ip protocol tcp reject with tcp reset`, `${from} reject`)
     }
-    await newcomer.call('start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(4) })
+    await newcomer.call('start', { ...ON_NETWORK, seeds: seeds(4) })
     const { code } = await newcomer.call('hold', 'key', 14_000)
     check(code !== undefined, 'the newcomer got a lock that is held')
     lab.heal()

@@ -130,7 +130,7 @@ export class Lab {
 
   /** Starts a member on a machine, bound to all addresses unless `options` say otherwise. */
   async start(machine, seeds = [], options = {}, line = MEMBER) {
-    const allOptions = { cluster: 'lab', bind: `0.0.0.0:${PORT}`, profile: 'lan', ...options }
+    const allOptions = { cluster: 'lab', bind: `0.0.0.0:${PORT}`, keys: ['none'], profile: 'lan', ...options }
     const name = options.name ?? machine
     const member = await MemberProcess.start(name, seeds, allOptions, [...this.launcher(machine), ...line])
     this.members.set(name, member)

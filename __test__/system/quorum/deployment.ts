@@ -178,6 +178,7 @@ export class Deployment {
     await worker.call('start', {
       name: worker.name,
       bind: `0.0.0.0:${PORT}`,
+      keys: ['none'],
       seeds: this.hosts.map((host) => `${ipOf(host)}:${PORT}`),
       ...(this.setup.isManual && { locks: { bootstrap: 'manual' } }),
       ...this.#options,

@@ -189,7 +189,7 @@ export class Fleet {
       seeds: topology.seedsBy === 'address' ? addresses : [`${SEEDS_NAME}:${PORT}`],
       profile: topology.profile,
       tags: zone === undefined ? {} : { zone: `zone-${zone}` },
-      ...(topology.keys && { keys: this.#keys }),
+      keys: topology.keys ? this.#keys : ['none'],
       storage: topology.storage ? { path: join(this.#machines.disk(slot), 'state') } : undefined,
       limits: this.limits.get(slot),
     }

@@ -7,7 +7,13 @@ import { Cluster } from '../../cluster.js'
 import { findInstallation, manifestOf } from '../../installation.js'
 import { processMember, whenMemberStarted } from '../../lazy-cluster.js'
 
-export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next/static.js'
+export {
+  exitIfMisconfigured,
+  fileSystemCache,
+  getCluster,
+  setCluster,
+  sharedTags,
+} from '../../cache/next/static.js'
 export { isNextBuild } from '../../first-use.js'
 export { importNames } from '../../installation.js'
 
