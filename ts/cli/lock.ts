@@ -157,9 +157,8 @@ const lock: Command = {
       cluster: args.text('cluster'),
       bind: args.text('bind') ?? chooseBindAddress(seeds),
       seeds,
-      // Omit `keys` instead of passing undefined, which `health()` would report as a probably unset
-      // environment variable.
-      ...(keysFile === undefined ? {} : { keys: readKeys(keysFile) }),
+      // Without a key, this member can join only a cluster that has chosen to have none.
+      keys: keysFile === undefined ? ['none'] : readKeys(keysFile),
       tags: { role: 'lock' },
       // This machine may vanish with its job, and must not take the quorum along.
       locks: { voter: false },

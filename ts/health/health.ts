@@ -36,7 +36,6 @@ export type ProblemCode =
   | 'messages-lost'
   | 'work-failing'
   | 'degraded'
-  | 'no-keys'
   | 'http-unprotected'
   | 'memory-low'
   | 'overload'

@@ -166,10 +166,6 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `other members repeatedly fail to answer in time: ${detail}`,
     'Look for a blocked event loop, CPU overload or packet loss. If you have set a `timeoutMs` for this feature, raise or remove it: the default adapts to the network.',
   ],
-  'no-keys': ({ address }) => [
-    `\`keys\` is undefined, and other machines can reach ${address}: any of them can join the cluster, and read and change its data`,
-    'Set the variable or file that holds the keys, on all members. To run without encryption, omit the option `keys`, or set `HEARSAY_KEYS=none`.',
-  ],
   'http-unprotected': ({ detail }) => [
     `${detail}: any local process can read and change the cluster, and so can remote callers behind a local proxy`,
     'Set `token` or `authorize`. A proxy cannot always be recognised.',

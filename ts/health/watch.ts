@@ -75,11 +75,6 @@ export interface HealthHost {
   /** Why writes to disk currently fail; empty if they succeed. */
   storageFailure(): string
   seedTrouble(): SeedTrouble | undefined
-  /**
-   * Returns this member's address if it is unintentionally unprotected: other machines can reach it, and the
-   * option `keys` was passed as undefined. Otherwise returns undefined.
-   */
-  openAddress(): string | undefined
   /** Emits the event `toProblem`. */
   began(problem: Problem): void
   /** Emits the event `problemEnded`. */
@@ -145,10 +140,6 @@ export class HealthWatch {
       const { code, detail, alone } = seedTrouble
       const isOwn = alone && code === 'seeds-failing'
       problems.push(toProblem({ ...WARNING_DEFAULTS, code, own: isOwn, detail }))
-    }
-    const openAddress = this.#host.openAddress()
-    if (openAddress !== undefined) {
-      problems.push(toProblem({ ...WARNING_DEFAULTS, code: 'no-keys', address: openAddress }))
     }
     const unprotected = this.#unprotected.describe()
     if (unprotected !== undefined)

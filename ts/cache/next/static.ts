@@ -9,6 +9,7 @@ import { isNextBuild } from '../../first-use.js'
 import { limitReporterOf } from '../../internals.js'
 import {
   adoptMember,
+  checkProcessOptions,
   configuredOptions,
   currentMember,
   runningMember,
@@ -70,10 +71,25 @@ export function sharedTags(Handler: OwnCacheHandlerClass, context: object): Shar
   return tags
 }
 
+/**
+ * Exits the process if the options of its member are rejected. Next.js survives any error that is thrown after
+ * its start, and would then serve stale pages or no pages at all.
+ */
+export function exitIfMisconfigured(): void {
+  if (isNextBuild()) return
+  try {
+    checkProcessOptions()
+  } catch (error) {
+    process.stderr.write(`hearsay: ${messageOf(error)}\n`)
+    process.exit(1)
+  }
+}
+
 /** Returns this process's `SharedTags`. The first call also starts a cluster member, if one is configured. */
 export function tagsOfProcess(): SharedTags {
   if (globals[SHARED_TAGS_KEY] !== undefined) return globals[SHARED_TAGS_KEY]
   checkVersion('next')
+  exitIfMisconfigured()
   const tags = globalTags()
   if (!isNextBuild() && configuredOptions() !== undefined) tags.keep(runningMember)
   else {
