@@ -4,7 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
-import { hearsay, start } from '../support/cli.js'
+import { scratch } from '../support/backups.js'
+import { hearsay, start, WITH_TOKEN } from '../support/cli.js'
 import { unix } from '../support/signals.js'
 import { staggerTests } from '../support/stagger.js'
 import { startSteadyMember } from '../support/steady.js'
@@ -25,7 +26,7 @@ test('an agent keeps running after its stdout is closed, and does not warn about
   }
   const { stdout, code } = await hearsay(['health', '--json'], http)
   t.is(code, 0)
-  t.notRegex(stdout, /no-keys|http-unprotected/)
+  t.notRegex(stdout, /no-keys/)
   t.is((await hearsay(['leave'], http)).code, 0)
   t.is((await agent.ended).code, 0)
 })
@@ -161,7 +162,7 @@ test('an agent merges several --config files, and rejects a wrong value that a f
   const base = ['agent', '--http', '127.0.0.1:0', '--bind', '127.0.0.1:0']
   const keys = [Buffer.alloc(32, 7).toString('base64')]
   const first = config({ keys, name: 'first', limits: [], tags: { a: '1', b: '1' } })
-  const agent = start([...base, ...first, ...config({ name: 'second', tags: { b: '2' } })])
+  const agent = start([...base, ...first, ...config({ name: 'second', tags: { b: '2' } })], WITH_TOKEN)
   t.teardown(() => void agent.process.kill())
   const [, seed = ''] = /^\S+ .* at (\S+)/.exec(await agent.printed(/ready/)) ?? []
   await using other = await Cluster.start({ seeds: [seed], keys })
@@ -190,4 +191,22 @@ test('an agent takes a name that looks like a number, and seeds without JSON, fr
     t.teardown(() => void agent.process.kill())
     t.regex(await agent.printed(/ready/), new RegExp(` member ${name} at .*memberJoined`, 's'))
   }
+})
+
+test('an agent with keys needs a token, and does not join without one', async (t) => {
+  const key = Buffer.alloc(32, 7).toString('base64')
+  await using a = await startSteadyMember({ keys: [key] })
+  const file = join(scratch(t), 'keys')
+  writeFileSync(file, key, { mode: 0o600 })
+  const base = ['agent', '--http', '127.0.0.1:0', '--bind', '127.0.0.1:0', '--join', a.self.address]
+  for (const [flags, env, message] of [
+    [['--keys-file', file], {}, /has keys.*set HEARSAY_TOKEN/],
+    [['--set', `keys=${key}`], {}, /has keys.*set HEARSAY_TOKEN/],
+    [['--keys-file', file], { HEARSAY_READ_TOKEN: 'short' }, /HEARSAY_READ_TOKEN must have at least 16/],
+  ] as const) {
+    const { code, stderr } = await hearsay([...base, ...flags], env)
+    t.is(code, 2)
+    t.regex(stderr, message)
+  }
+  t.is(a.members({ liveness: 'all' }).length, 1)
 })

@@ -8,7 +8,7 @@ import { COMMAND_GROUPS } from '../../ts/cli/groups.js'
 import { readValue } from '../../ts/cli/state.js'
 import { Cluster } from '../../ts/index.js'
 import type { TestCluster } from '../../ts/testing.js'
-import { hearsay, type Running, start, type Told } from '../support/cli.js'
+import { hearsay, type Running, start, type Told, WITH_TOKEN } from '../support/cli.js'
 import { afterSignal, hasSignals } from '../support/signals.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, OUTLASTS_STALL_MS, startSteadyMember } from '../support/steady.js'
@@ -342,9 +342,9 @@ test('keys install, use and remove update the keys file of an agent', async (t) 
     '--keys-file',
     file,
   ]
-  const agent = start([...begun, '--name', 'k1'])
+  const agent = start([...begun, '--name', 'k1'], WITH_TOKEN)
   const [url = '', , , , address = ''] = (await agent.printed(/\n/)).split(/\s/)
-  const to = { HEARSAY_HTTP: url }
+  const to = { ...WITH_TOKEN, HEARSAY_HTTP: url }
   await using b = await startSteadyMember({
     name: 'k2',
     profile: 'local',

@@ -19,7 +19,7 @@ import { writeKeys } from '../../ts/cli/keys-file.js'
 import { Cluster } from '../../ts/index.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { changeKeys } from '../../ts/operation/operator/rotation.js'
-import { hearsay, type Running, start } from '../support/cli.js'
+import { hearsay, type Running, start, WITH_TOKEN } from '../support/cli.js'
 import { afterSignal, unix } from '../support/signals.js'
 import { until } from '../support/until.js'
 
@@ -66,8 +66,8 @@ test('a key change reports dead members, and an agent that cannot write its keys
   const file = join(directory, 'agent')
   writeFileSync(file, `${old}\n`, { mode: 0o600 })
   await using a = await Cluster.start({ name: 'a', keys: [old], profile: 'local', logger: {} })
-  const { url } = await a.listen({ port: 0 })
-  const run = (...args: string[]) => hearsay(['keys', ...args], { HEARSAY_HTTP: url })
+  const { url } = await a.listen({ port: 0, token: WITH_TOKEN.HEARSAY_TOKEN })
+  const run = (...args: string[]) => hearsay(['keys', ...args], { ...WITH_TOKEN, HEARSAY_HTTP: url })
   const join_ = [
     '--join',
     a.self.address,
@@ -79,7 +79,7 @@ test('a key change reports dead members, and an agent that cannot write its keys
     'local',
   ]
   const [agent, lost] = ['agent', 'lost'].map((name) =>
-    start(['agent', '--name', name, '--keys-file', file, ...join_]),
+    start(['agent', '--name', name, '--keys-file', file, ...join_], WITH_TOKEN),
   )
   await Promise.all([a.waitFor({ members: 3 }), agent?.printed(/member agent at/)])
   lost?.process.kill('SIGKILL')
@@ -114,7 +114,7 @@ async function starting(a: Cluster, file: string): Promise<Running> {
   a.state.set('large', 'x'.repeat(900_000))
   const joined = once(a, 'memberJoined')
   const addresses = ['--join', a.self.address, '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0']
-  const agent = start(['agent', '--keys-file', file, ...addresses])
+  const agent = start(['agent', '--keys-file', file, ...addresses], WITH_TOKEN)
   await joined
   return agent
 }
@@ -151,7 +151,7 @@ unix('an agent never overwrites a keys file that was edited since it read it', a
   writeFileSync(file, `${leaked}\n`, { mode: 0o600 })
   await using holder = await Cluster.start({ keys: [leaked], logger: {} })
   const addresses = ['--join', holder.self.address, '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0']
-  const agent = start(['agent', '--name', 'agent', '--keys-file', file, ...addresses])
+  const agent = start(['agent', '--name', 'agent', '--keys-file', file, ...addresses], WITH_TOKEN)
   t.teardown(() => void agent.process.kill('SIGKILL'))
   await Promise.all([holder.waitFor({ members: 2 }), agent.printed(/member agent at/)])
 

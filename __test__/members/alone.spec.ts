@@ -55,7 +55,7 @@ test('a member that cannot reach its seeds reports the cause and a remedy in hea
     )
     t.regex(problem?.remedy ?? '', remedy, what)
     t.like(member.health(), { healthy: false, live: true }, what)
-    const { url } = await member.listen({ port: 0 })
+    const { url } = await member.listen({ port: 0, authorize: () => true })
     const { code, stdout } = await hearsay(['health'], { HEARSAY_HTTP: url })
     t.is(code, 1, what)
     t.regex(stdout, /^not healthy/, what)

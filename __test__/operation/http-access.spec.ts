@@ -2,12 +2,12 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createRequire } from 'node:module'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, connect } from 'node:net'
+import { text } from 'node:stream/consumers'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { routes } from '../../ts/operation/http/routes.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
-import { child } from '../support/child.js'
 import { ask, collect, type Line } from '../support/http.js'
 import { staggerTests } from '../support/stagger.js'
 
@@ -72,7 +72,7 @@ test('same-origin and allowed origins can make changes with a JSON body, even be
   t.is(await post({ 'content-type': 'application/x-www-form-urlencoded' }), 200, 'curl -d')
   t.is(await post({ origin: 'https://admin.example.other.example', ...JSON_TYPE }), 403)
   for (const wrong of ['*', 'null', 'admin.example', 'https://*.example', 'https://a.example/path'])
-    await t.throwsAsync(a.requestHandler({ allowedOrigins: [wrong] }), { code: 'ERR_HEARSAY_OPTION' })
+    await t.throwsAsync(a.requestHandler({ token, allowedOrigins: [wrong] }), { code: 'ERR_HEARSAY_OPTION' })
 })
 
 test('without a token, a request with a known proxy header is rejected', async (t) => {
@@ -89,24 +89,67 @@ test('without a token, a request with a known proxy header is rejected', async (
   )
 })
 
-test('a handler without a token is reported in health and on stderr', async (t) => {
+test('HTTP/1.0, as from a plain nginx, needs a token except for probes', async (t) => {
+  await using a = await Cluster.start()
+  const [open, guarded] = [await a.listen({ port: 0 }), await a.listen({ port: 0, token })]
+  const get = (port: number, path: string) => {
+    const socket = connect(port, '127.0.0.1')
+    socket.write(`GET ${path} HTTP/1.0\r\nHost: 127.0.0.1:${port}\r\nAuthorization: Bearer ${token}\r\n\r\n`)
+    return text(socket)
+  }
+  t.regex(await get(open.port, '/v1/state'), /^HTTP\/1.1 403 .*set the option token/s)
+  t.regex(await get(open.port, '/healthz'), /^HTTP\/1.1 200 /)
+  t.regex(await get(guarded.port, '/v1/state'), /^HTTP\/1.1 200 /)
+})
+
+test('a member with keys, and every requestHandler, needs a credential', async (t) => {
+  await using plain = await Cluster.start()
+  await using keyed = await Cluster.start({ keys: [randomBytes(32)] })
+  const calls = [
+    (options: object) => keyed.listen({ port: 0, ...options }),
+    (options: object) => keyed.requestHandler(options),
+    (options: object) => plain.requestHandler(options),
+  ]
+  const code = 'ERR_HEARSAY_OPTION'
+  for (const call of calls) {
+    for (const options of [{}, { token: undefined }, { readToken: undefined, authorize: undefined }])
+      await t.throwsAsync(call(options), { code, message: /^token is needed: .*option token.*HEARSAY_TOKEN/ })
+    for (const options of [{ token: 'x'.repeat(15) }, { token, readToken: 'x'.repeat(15) }])
+      await t.throwsAsync(call(options), { code, message: /oken must have at least 16 .*openssl rand/ })
+    for (const options of [{ token: 'x'.repeat(16) }, { readToken }, { authorize: () => true }])
+      await t.notThrowsAsync(call(options))
+  }
+  const { port } = await keyed.listen({ port: 0, readToken })
+  t.deepEqual([(await ask(port, '/healthz')).status, (await ask(port, '/v1/state')).status], [200, 401])
+})
+
+test('without keys, listen() serves local callers, even if its token is unset', async (t) => {
+  const lines: Line[] = []
+  await using a = await Cluster.start({ logger: collect(lines) })
+  const warned = () => lines.filter(({ level }) => level === 'warn').map(({ fields }) => fields.option)
+  t.is((await ask((await a.listen({ port: 0 })).port, '/v1/state')).status, 200)
+  t.deepEqual(warned(), [])
+  t.is((await ask((await a.listen({ port: 0, token: undefined })).port, '/v1/state')).status, 200)
+  t.deepEqual(warned(), ['token'])
+  // The member cannot get keys later, which these servers would bypass.
+  await t.throwsAsync(a.rotateKeys([randomBytes(32)]), { code: 'ERR_HEARSAY_KEYS' })
+})
+
+test('only the result true of authorize admits a request', async (t) => {
   await using a = await Cluster.start({ logger: {} })
-  await a.listen({ port: 0 })
-  await a.requestHandler({ token })
-  t.deepEqual(codes(a), [])
-  const server = await a.listen({ port: 0, token: undefined })
-  t.deepEqual(codes(a), ['http-unprotected'])
-  t.is((await ask(server.port, '/v1/state')).status, 200)
-  await server.close()
-  t.deepEqual(codes(a), [])
-  await a.requestHandler()
-  t.deepEqual(codes(a), ['http-unprotected'])
-  t.true(a.health().healthy)
-  const { stderr } = await child(`
-    const a = await Cluster.start()
-    await a.requestHandler({ token: process.env.NO_SUCH_VARIABLE })
-    await a.leave()`)
-  t.regex(stderr, /^hearsay: .*`token` of an HTTP handler is undefined.*\n$/)
+  let result: unknown
+  const { port } = await a.listen({ port: 0, authorize: async () => result as boolean })
+  const put = () => ask(port, '/v1/state/k', { method: 'PUT', body: { value: 1 } })
+  for (result of [{ ok: false }, [], new Response(null, { status: 401 }), new Error('denied'), 'false', 1])
+    t.like(await put(), {
+      status: 403,
+      json: { error: { message: 'not authorized: authorize must return true' } },
+    })
+  for (result of [false, undefined, null])
+    t.like(await put(), { status: 403, json: { error: { message: 'not authorized' } } })
+  t.is(a.state.size, 0)
+  result = true
+  t.is((await put()).status, 200)
 })
 
 test('the read token reads everything and changes nothing', async (t) => {
@@ -188,7 +231,7 @@ test('an error in authorize is logged but not sent, and weak settings cause one 
       status: 500,
       json: { error: { message: 'the request could not be authorized' } },
     })
-    t.is((await ask(vague.port, '/v1/info')).status, 200)
+    t.is((await ask(vague.port, '/v1/info')).status, 403)
     t.is((await ask(short.port, '/v1/info', { headers: bearer('x') })).status, 200)
   }
   const warnings = lines.filter(({ level }) => level === 'warn')
@@ -205,11 +248,15 @@ test('an error in authorize is logged but not sent, and weak settings cause one 
 
 test('the internal operator topic cannot be reached over HTTP', async (t) => {
   await using a = await Cluster.start({ keys: [randomBytes(32)] })
-  const { port } = await a.listen({ port: 0 })
+  const { port } = await a.listen({ port: 0, token })
+  const headers = bearer(token)
   const body = { value: { install: randomBytes(32).toString('base64') } }
   for (const route of ['broadcast', 'query'])
-    t.is((await ask(port, `/v1/${route}/%00hearsay%2Foperator`, { method: 'POST', body })).status, 400)
-  t.is((await ask(port, '/v1/keys')).json.keys.length, 1)
+    t.is(
+      (await ask(port, `/v1/${route}/%00hearsay%2Foperator`, { method: 'POST', headers, body })).status,
+      400,
+    )
+  t.is((await ask(port, '/v1/keys', { headers })).json.keys.length, 1)
 })
 
 test("no spelling of a path gets past the application's guard", async (t) => {

@@ -257,7 +257,7 @@ test('listen() and requestHandler() reject after stop()', async (t) => {
   const a = await Cluster.start()
   await a.stop()
   await t.throwsAsync(a.listen({ port: 0 }), { code: 'ERR_HEARSAY_STOPPED' })
-  await t.throwsAsync(a.requestHandler(), { code: 'ERR_HEARSAY_STOPPED' })
+  await t.throwsAsync(a.requestHandler({ authorize: () => true }), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
 test.serial('a server stops following the log when it closes or fails to listen', async (t) => {
@@ -302,7 +302,7 @@ test('the status page is a single file with a strict Content-Security-Policy', a
 
 test('requestHandler() can be mounted in the server of an application', async (t) => {
   await using a = await Cluster.start({ logger: {} })
-  const handler = await a.requestHandler({ path: '/cluster/' })
+  const handler = await a.requestHandler({ path: '/cluster/', authorize: () => true })
   const guarded = await a.requestHandler({ authorize: ({ headers }) => headers.cookie === 'admin=1' })
   const server = createServer((request, response) => {
     if (request.url?.startsWith('/guarded')) {
@@ -331,7 +331,7 @@ test('requestHandler() can be mounted in the server of an application', async (t
 test('requestHandler() accepts raw bodies and bodies parsed by Express or Fastify', async (t) => {
   await using a = await Cluster.start({ logger: {} })
   const app = express()
-  const handler = await a.requestHandler()
+  const handler = await a.requestHandler({ authorize: () => true })
   app.use('/raw', handler)
   app.use('/json', express.json(), handler)
   app.use('/bytes', express.raw({ type: () => true }), handler)
@@ -344,7 +344,7 @@ test('requestHandler() accepts raw bodies and bodies parsed by Express or Fastif
   const server = app.listen(0, '127.0.0.1')
   await new Promise((resolve) => server.once('listening', resolve))
   const wrapped = fastify({ forceCloseConnections: true })
-  wrapped.all('/cluster/*', await a.requestHandler({ path: '/cluster' }))
+  wrapped.all('/cluster/*', await a.requestHandler({ path: '/cluster', authorize: () => true }))
   await wrapped.listen({ port: 0, host: '127.0.0.1' })
   const put = (port: number, path: string, headers = { 'content-type': 'application/json' }) =>
     ask(port, `${path}/v1/state/k`, { method: 'PUT', headers, body: { value: path } })

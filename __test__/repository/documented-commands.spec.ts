@@ -39,11 +39,12 @@ const jsonLines = (text: string) =>
     .map((line) => JSON.parse(line))
 
 async function agent(t: ExecutionContext, flags: string[]) {
-  const running = start(['agent', '--json', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', ...flags])
+  const env = { HEARSAY_TOKEN: token }
+  const running = start(['agent', '--json', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0', ...flags], env)
   t.teardown(() => running.process.kill('SIGKILL'))
   const [first = ''] = (await running.printed(/\n/)).split('\n')
   const { url: http, address }: { url: string; address: string } = JSON.parse(first)
-  const run = (...args: string[]) => output(args, { HEARSAY_HTTP: http })
+  const run = (...args: string[]) => output(args, { ...env, HEARSAY_HTTP: http })
   return { address, http, run, leave: () => run('leave').then(() => running.ended) }
 }
 
@@ -139,7 +140,7 @@ test.serial('lock joins by DNS name with --cluster and --keys-file, after bootst
 test.serial('an agent with --bootstrap-expect is ready once that many members have met', async (t) => {
   const { address, http, leave } = await agent(t, ['--bootstrap-expect', '2', '--deployment-size', '2'])
   const isReady = async () => (await fetch(`${http}/readyz`)).ok
-  const health = async () => (await hearsay(['health'], { HEARSAY_HTTP: http })).stdout
+  const health = async () => (await hearsay(['health'], { HEARSAY_HTTP: http, HEARSAY_TOKEN: token })).stdout
   await until(async () => (await health()).includes('awaiting-members'), { everyMs: 1_000 })
   t.false(await isReady())
   await using second = await Cluster.start({ seeds: [address], failureDetector })

@@ -5,6 +5,9 @@ const root = fileURLToPath(new URL('../..', import.meta.url))
 /** The script of the command line. */
 export const main: string = `${root}dist/cli.cjs`
 
+/** The environment of an agent with keys, which needs a token, and of its commands. */
+export const WITH_TOKEN = { HEARSAY_TOKEN: 'the-token-for-full-access' } as const
+
 /** How a command ended. */
 export interface Told {
   code: number | null

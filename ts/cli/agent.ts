@@ -1,7 +1,8 @@
 import { Cluster } from '../cluster.js'
 import { HearsayError } from '../common/errors.js'
 import { LEVELS, type Logger, withErrorsAsMessages } from '../common/log.js'
-import { isLoopbackHost } from '../operation/http/access.js'
+import type { AccessOptions } from '../operation/http/access.js'
+import { findExposure, TOKEN_LENGTH_MIN, TOKEN_REMEDY } from '../operation/http/credentials.js'
 import type { ClusterOptions } from '../options/options.js'
 import { type Args, namesWithSeveralValues, parseAddress, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
@@ -76,6 +77,31 @@ function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): Cluster
       limits: limitsFromArgs(args),
     },
   )
+}
+
+const hasKeys = ({ keys }: ClusterOptions): boolean =>
+  Array.isArray(keys) && keys.length > 0 && keys.join().trim() !== 'none'
+
+/**
+ * Reads the tokens of the HTTP API from the environment. `exposure` is the reason why one is required, if
+ * any. `listen` checks the same, but only after the agent has joined, and names options instead of variables.
+ */
+function readTokens(exposure: string | undefined): AccessOptions {
+  const [token, readToken] = [readTokenVariable('HEARSAY_TOKEN'), readTokenVariable('HEARSAY_READ_TOKEN')]
+  if (token !== undefined && token === readToken)
+    throw new UsageError('HEARSAY_READ_TOKEN must differ from HEARSAY_TOKEN')
+  if ((token ?? readToken) === undefined) {
+    // Omit both, because `listen` warns of a token that is undefined.
+    if (exposure === undefined) return {}
+    throw new UsageError(`${exposure}: set HEARSAY_TOKEN, for the agent and for commands. ${TOKEN_REMEDY}`)
+  }
+  for (const [name, value] of Object.entries({ HEARSAY_TOKEN: token, HEARSAY_READ_TOKEN: readToken })) {
+    if (exposure === undefined || value === undefined || value.length >= TOKEN_LENGTH_MIN) continue
+    throw new UsageError(
+      `${name} must have at least ${TOKEN_LENGTH_MIN} characters: ${exposure}. ${TOKEN_REMEDY}`,
+    )
+  }
+  return { token, readToken }
 }
 
 /**
@@ -158,7 +184,7 @@ const agent: Command = {
   summary: 'runs a standalone member until Ctrl-C, SIGTERM or hearsay leave',
   details: [
     '--set overrides --config, and the other flags override both.',
-    'If HEARSAY_TOKEN is set, the HTTP API requires it. A token is mandatory unless --http is a loopback address.',
+    'If HEARSAY_TOKEN is set, the HTTP API requires it. A token is mandatory if the agent has keys, or if --http is not a loopback address.',
     'HEARSAY_READ_TOKEN is a second, read-only token for Prometheus and the live page.',
     'Ctrl-C or SIGTERM starts a graceful leave, and a second signal stops the member immediately. SIGHUP reloads the keys file.',
   ].join('\n'),
@@ -197,13 +223,6 @@ const agent: Command = {
   async run({ args, colour, output }) {
     const url = httpAddress(args)
     const http = parseAddress(url.replace(/^http:\/\//, '').replace(/\/$/, ''), 'http')
-    const [token, readToken] = [readTokenVariable('HEARSAY_TOKEN'), readTokenVariable('HEARSAY_READ_TOKEN')]
-    // Omit both tokens if neither is set, because `health()` would report an undefined token as a mistake.
-    const tokens = (token ?? readToken) === undefined ? undefined : { token, readToken }
-    if (token !== undefined && token === readToken)
-      throw new UsageError('HEARSAY_READ_TOKEN must differ from HEARSAY_TOKEN')
-    if (tokens === undefined && !isLoopbackHost(http.host))
-      throw new UsageError(`other machines can reach ${http.host}: set HEARSAY_TOKEN to protect the HTTP API`)
     // The live web page's URL must be the first line of output, so buffer log lines until it has been
     // printed.
     const held: Parameters<typeof output>[] = []
@@ -219,7 +238,9 @@ const agent: Command = {
     for (const ignored of ignoredVariables(args))
       log.warn?.(ignored, 'the agent does not read this variable: use the flag')
     const keys = keysFile === undefined ? undefined : readKeys(keysFile)
-    const cluster = await Cluster.start({ ...clusterOptionsFromArgs(args, keys), logger: log })
+    const options = clusterOptionsFromArgs(args, keys)
+    const tokens = readTokens(findExposure(http.host, hasKeys(options)))
+    const cluster = await Cluster.start({ ...options, logger: log })
     try {
       signals.take(
         cluster,

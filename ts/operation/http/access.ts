@@ -6,12 +6,12 @@ import { findProxyHeader, isCrossOrigin, isFormPost, isFromOtherSite } from './o
 import { HttpError } from './reply.js'
 
 /**
- * Access control for the HTTP API. Without `token`, `readToken` or `authorize`, only local callers are
- * served.
+ * Access control for the HTTP API. One of `token`, `readToken` and `authorize` is required, except for
+ * `listen` on a loopback address of a member without `keys`, which then serves only local callers.
  */
 export interface AccessOptions {
   /**
-   * The bearer token that allows every request: 1 to 1,024 visible ASCII characters, with a warning below 16.
+   * The bearer token that allows every request: 16 to 1,024 visible ASCII characters.
    *
    * The page itself, `/healthz` and `/readyz` need no token, because they contain no cluster data.
    */
@@ -24,7 +24,7 @@ export interface AccessOptions {
    */
   readToken?: string | undefined
   /**
-   * Custom authentication, used instead of `token`. Any truthy result admits the request.
+   * Custom authentication, used instead of `token`. Only the result `true` admits the request.
    *
    * If it throws, the error is logged and the caller gets a generic 500 response.
    */
@@ -120,8 +120,8 @@ export class Access {
       throw new Error('the request could not be authorized')
     }
     if (typeof result !== 'boolean') this.#audit.authorizeReturned(result)
-    if (!result) throw new HttpError(403, 'not authorized')
-    return 'authorize'
+    if (result === true) return 'authorize'
+    throw new HttpError(403, result ? 'not authorized: authorize must return true' : 'not authorized')
   }
 
   #isAllowedOrigin({ headers: { origin } }: IncomingMessage): boolean {
@@ -138,6 +138,10 @@ export class Access {
     if (remoteAddress === undefined || !isLoopbackHost(remoteAddress) || header !== undefined) {
       const why = header === undefined ? '' : ` (the header ${header} indicates a proxy)`
       throw new HttpError(403, `without a token only this machine is served; set the option token${why}`)
+    }
+    // A plain `proxy_pass` of nginx adds no header, but uses HTTP/1.0, which browsers and `fetch` never do.
+    if (request.httpVersion === '1.0') {
+      throw new HttpError(403, 'HTTP/1.0 indicates a proxy, whose callers need a token; set the option token')
     }
     if (!isLoopbackHost(hostOf(request))) {
       throw new HttpError(403, 'without a token the Host header must name this machine, as localhost')

@@ -74,12 +74,8 @@ export class AuditLog {
   authorizeReturned(result: unknown): void {
     if (this.#hasWarnedOfNonBoolean) return
     this.#hasWarnedOfNonBoolean = true
-    const remedy = 'Return true or false: every truthy result admits the request, also { ok: false }.'
-    this.#log?.advise(
-      { type: typeof result, admitted: Boolean(result) },
-      'authorize did not return a boolean',
-      remedy,
-    )
+    const remedy = 'The request was denied. Return true to admit a request, as in `user !== undefined`.'
+    this.#log?.advise({ type: typeof result }, 'authorize did not return a boolean', remedy)
   }
 
   /** Logs that a number in a request's JSON body lost precision when it was parsed. */

@@ -3,10 +3,8 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { boolean, type Check, callable, integer, object, wrong } from '../../common/check.js'
 import { HearsayError, messageOf } from '../../common/errors.js'
-import { reportUnprotected } from '../../health/probes.js'
-import { internalsOf } from '../../internals.js'
 import type { OperatedCluster } from '../operated.js'
-import { isLoopbackHost, isUnprotected } from './access.js'
+import { checkHandlerCredentials, checkServerCredentials } from './credentials.js'
 import { type HandlerOptions, HttpHandler, type RequestHandler } from './handler.js'
 
 /** Options of `cluster.listen`. */
@@ -79,42 +77,18 @@ function checkListenOptions(unchecked: ListenOptions): ListenOptions {
   throw new HearsayError('ERR_HEARSAY_OPTION', 'readToken must differ from token')
 }
 
-/** Tokens shorter than this cause a warning, because nothing limits how fast a caller can guess. */
-const RECOMMENDED_TOKEN_LENGTH = 16
-
-function warnOfShortTokens(cluster: OperatedCluster, options: HandlerOptions): void {
-  for (const option of ['token', 'readToken'] as const) {
-    if ((options[option]?.length ?? RECOMMENDED_TOKEN_LENGTH) >= RECOMMENDED_TOKEN_LENGTH) continue
-    const message = `an HTTP token has fewer than ${RECOMMENDED_TOKEN_LENGTH} characters`
-    internalsOf(cluster).log?.advise({ option }, message, 'Generate one with: openssl rand -hex 16')
-  }
-}
-
-/**
- * Returns the name of an authentication option that was passed although none has a value. The usual cause is
- * an unset environment variable.
- */
-const findUnsetAuthOption = (unchecked: HandlerOptions): string | undefined =>
-  ['token', 'readToken', 'authorize'].find((name) => name in unchecked)
-
 /** Implements `Cluster.requestHandler`: builds a handler for the application's own HTTP server. */
 export function handler(cluster: OperatedCluster, unchecked: HandlerOptions = {}): RequestHandler {
   const options = checkListenOptions(unchecked)
-  const http = new HttpHandler(cluster, options)
-  warnOfShortTokens(cluster, options)
-  // Report a handler without authentication as a health problem. The application's server is often behind a
-  // proxy on the same machine, which makes remote requests look local.
-  if (isUnprotected(options)) reportUnprotected(cluster, findUnsetAuthOption(unchecked))
-  return http.handle
+  checkHandlerCredentials(options)
+  return new HttpHandler(cluster, options).handle
 }
 
 /** Implements `Cluster.listen`: starts an HTTP server that closes when the member stops. */
 export async function listen(cluster: OperatedCluster, unchecked: ListenOptions = {}): Promise<Listening> {
   const options = checkListenOptions(unchecked)
   const { port = 7_947, host = '127.0.0.1' } = options
-  if (!isLoopbackHost(host) && isUnprotected(options)) {
-    throw new HearsayError('ERR_HEARSAY_OPTION', `token is needed: other machines can reach ${host}`)
-  }
+  checkServerCredentials(cluster, host, options, unchecked)
   const http = new HttpHandler(cluster, options)
   const server = createServer(http.handle)
   server.requestTimeout = 60_000
@@ -130,9 +104,6 @@ export async function listen(cluster: OperatedCluster, unchecked: ListenOptions 
   }
   // Only the cluster keeps the process alive; see `Cluster.unref`.
   server.unref()
-  warnOfShortTokens(cluster, options)
-  const unset = isUnprotected(options) ? findUnsetAuthOption(unchecked) : undefined
-  const endReport = unset === undefined ? undefined : reportUnprotected(cluster, unset)
   const bound = server.address() as AddressInfo
   const name = bound.family === 'IPv6' ? `[${bound.address}]` : bound.address
   let closed: Promise<void> | undefined
@@ -141,7 +112,6 @@ export async function listen(cluster: OperatedCluster, unchecked: ListenOptions 
       server.close(() => resolve())
       server.closeAllConnections()
       http.end()
-      endReport?.()
     })
     return closed
   }

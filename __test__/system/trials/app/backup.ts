@@ -36,7 +36,7 @@ export function backupCalls(work: Workload, open: typeof counters): BackupCalls 
   const { cluster, journal } = work
   const { state } = cluster
   const hearsay = async (...args: string[]) => {
-    const http = await cluster.listen({ port: 0, allowBackup: true })
+    const http = await cluster.listen({ port: 0, authorize: () => true, allowBackup: true })
     try {
       await promisify(execFile)(process.execPath, [COMMAND, ...args, '--http', `127.0.0.1:${http.port}`])
     } catch (error) {
