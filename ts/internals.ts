@@ -11,7 +11,6 @@ import { ALL_RESPONSIVE, type Responsiveness } from './common/responsiveness.js'
 import { NO_DELAY, type RoundTrips } from './common/round-trips.js'
 import type { Telemetry } from './common/telemetry.js'
 import type { Locks } from './coordination/lock.js'
-import type { UnprotectedHandlers } from './health/unprotected.js'
 import type { MessageRouter } from './messages/router.js'
 import type { NativeCluster, SeedCensus } from './native.js'
 import type { Keyring } from './operation/operator/keyring.js'
@@ -70,7 +69,6 @@ export interface ClusterInternals {
   readonly dropped: Record<string, number>
   readonly fallbacks: Fallbacks
   readonly reachedLimits: ReachedLimits
-  unprotectedHandlers?: UnprotectedHandlers
 
   // Operations that all callers share.
 

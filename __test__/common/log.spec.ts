@@ -5,6 +5,7 @@ import { pino } from 'pino'
 import winston from 'winston'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { Log } from '../../ts/common/log.js'
+import { addProbe } from '../../ts/health/probes.js'
 import { Cluster, type Logger } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
@@ -97,10 +98,12 @@ test('rejected entries are logged with their reason, at most once a minute', asy
 test('problems are logged with a fixed message and their description in a field', async (t) => {
   const lines: Line[] = []
   await using cluster = await Cluster.start({ logger: collect(lines) })
-  const server = await cluster.listen({ port: 0, token: undefined })
+  let isDegraded = true
+  addProbe(cluster, () => (isDegraded ? { code: 'degraded', detail: 'cache', facts: {} } : undefined))
   const [problem] = cluster.health().problems
-  await server.close()
-  const logged = () => lines.filter(({ fields }) => fields.code === 'http-unprotected')
+  const logged = () => lines.filter(({ fields }) => fields.code === 'degraded')
+  await until(() => logged().length >= 1)
+  isDegraded = false
   await until(() => logged().length >= 2)
   const description = problem?.message
   t.like(logged(), [

@@ -6,6 +6,7 @@ import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
 import { AggregatorRegistry, Registry } from 'prom-client'
+import { addProbe } from '../../ts/health/probes.js'
 import { Cluster, HearsayError } from '../../ts/index.js'
 import type { Family } from '../../ts/operation/metrics/families.js'
 import { register } from '../../ts/operation/metrics/registry.js'
@@ -77,10 +78,12 @@ test('every documented problem code is a metric, which counts warnings and retur
   const count = (code?: string) => sampleOf(a.prometheus(), `hearsay_problems{code="${code}"}`)
   t.true(codes.length > 30)
   for (const code of codes) t.is(count(code), 0, code)
-  const server = await a.listen({ port: 0, token: undefined })
-  t.deepEqual([count('http-unprotected'), a.metrics().healthy], [1, 1])
-  await server.close()
-  await until(() => count('http-unprotected') === 0)
+  let isDegraded = true
+  addProbe(a, () => (isDegraded ? { code: 'degraded', detail: 'cache', facts: {} } : undefined))
+  await until(() => count('degraded') === 1)
+  t.is(a.metrics().healthy, 1)
+  isDegraded = false
+  await until(() => count('degraded') === 0)
   t.notRegex(a.prometheus(), /part="problems"/)
 })
 

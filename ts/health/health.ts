@@ -37,7 +37,6 @@ export type ProblemCode =
   | 'work-failing'
   | 'degraded'
   | 'no-keys'
-  | 'http-unprotected'
   | 'memory-low'
   | 'overload'
   | 'event-loop-blocked'

@@ -170,10 +170,6 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `\`keys\` is undefined, and other machines can reach ${address}: any of them can join the cluster, and read and change its data`,
     'Set the variable or file that holds the keys, on all members. To run without encryption, omit the option `keys`, or set `HEARSAY_KEYS=none`.',
   ],
-  'http-unprotected': ({ detail }) => [
-    `${detail}: any local process can read and change the cluster, and so can remote callers behind a local proxy`,
-    'Set `token` or `authorize`. A proxy cannot always be recognised.',
-  ],
   'memory-low': ({ own, facts }) => [
     `this container has ${formatMegabytes(facts.leftBytes)} of its ${formatMegabytes(facts.limitBytes)} of memory left${own ? ', so new keys are rejected' : ''}; the state uses ${formatMegabytes(facts.storeBytes)}`,
     'Give the containers of all members more memory, or delete keys. A process that exceeds the memory limit of its container is OOM-killed.',

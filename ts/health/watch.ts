@@ -7,9 +7,8 @@ import { fallbacksOf, internalsOf, responsivenessOf } from '../internals.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
 import type { Health, Problem, ProblemCode, SeedTrouble } from './health.js'
-import { probeFindings, unprotectedHandlersOf } from './probes.js'
+import { probeFindings } from './probes.js'
 import { toProblem } from './problem-texts.js'
-import type { UnprotectedHandlers } from './unprotected.js'
 
 /** Maximum failing leader tasks and responders that `health()` lists as problems. */
 const REPORTED_CALLBACKS_MAX = 8
@@ -91,7 +90,6 @@ export class HealthWatch {
   readonly #host: HealthHost
   readonly #failures: Failures
   readonly #cluster: object
-  readonly #unprotected: UnprotectedHandlers
   readonly #timer: NodeJS.Timeout
   #recheckTimer: Timer | undefined
   #isStarting = true
@@ -102,8 +100,6 @@ export class HealthWatch {
     this.#host = host
     this.#failures = failures
     this.#cluster = cluster
-    this.#unprotected = unprotectedHandlersOf(cluster)
-    this.#unprotected.onChange = () => this.update()
     // The check is deferred, so that listeners do not run inside the call that reached the limit.
     internalsOf(cluster).reachedLimits.onReached = () => this.checkSoon()
     let due = performance.now() + POLL_INTERVAL_MS
@@ -150,9 +146,6 @@ export class HealthWatch {
     if (openAddress !== undefined) {
       problems.push(toProblem({ ...WARNING_DEFAULTS, code: 'no-keys', address: openAddress }))
     }
-    const unprotected = this.#unprotected.describe()
-    if (unprotected !== undefined)
-      problems.push(toProblem({ ...WARNING_DEFAULTS, code: 'http-unprotected', detail: unprotected }))
     for (const { kind, name, recentCount, lastAt, lastError } of this.#failures
       .recent()
       .slice(0, REPORTED_CALLBACKS_MAX)) {

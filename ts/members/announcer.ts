@@ -26,7 +26,6 @@ const SEED_WARNING_DELAY_MS = 10_000
 const STDERR_WARNINGS: ReadonlySet<ProblemCode> = new Set([
   'deployment-size-exceeded',
   'no-keys',
-  'http-unprotected',
   'memory-low',
   'store-filling',
   'state-behind',
