@@ -403,13 +403,11 @@ export class Lifecycle implements ComponentHost {
     // The peer may not have noticed yet that this machine has a new address.
     if (!isAlone && isLocalAddress(remote)) return
     const error = loopbackRejection(remote)
-    if (isAlone && this.#pendingStartStep !== undefined) return this.stop(error)
+    const isStarting = this.#pendingStartStep !== undefined
     this.#stopReason = error
-    if (this.#pendingStartStep === undefined) {
-      this.components.announcer.report(error)
-      this.components.log.alarm(`the member is leaving: ${error.message}`, 'Its calls will throw ERR_HEARSAY_STOPPED.')
-    }
-    void this.leave(undefined)
+    if (!isStarting) this.components.announcer.report(error)
+    if (isStarting && isAlone) this.stop(error)
+    else void this.leave(undefined)
   }
 
   /** Whether this member is running and no live member has this address. */

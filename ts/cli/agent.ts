@@ -1,6 +1,7 @@
-import { Cluster } from '../cluster.js'
+import type { Cluster } from '../cluster.js'
 import { HearsayError } from '../common/errors.js'
 import { LEVELS, type Logger, withErrorsAsMessages } from '../common/log.js'
+import { isLoopbackRejection } from '../members/loopback.js'
 import type { AccessOptions } from '../operation/http/access.js'
 import { findExposure, TOKEN_LENGTH_MIN, TOKEN_REMEDY } from '../operation/http/credentials.js'
 import type { ClusterOptions } from '../options/options.js'
@@ -10,8 +11,12 @@ import { CONFIG_OPTIONS, mergeOptions, parseWholeNumber, readConfig, readSetting
 import { readKeys } from './keys-file.js'
 import { KeysFollower } from './keys-follower.js'
 import { formatLogLine } from './members.js'
+import { startReachable } from './reachable.js'
 import { paint } from './text.js'
 import { httpAddress, ignoredVariables, readTokenVariable } from './variables.js'
+
+/** The gossip port without `--bind`. */
+const DEFAULT_PORT = 7946
 
 /** The library logs these events at `debug`, to spare an application's log. They are an agent's main output. */
 const MEMBERSHIP_EVENTS: ReadonlySet<string> = new Set([
@@ -59,24 +64,21 @@ function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): Cluster
   const [storage, seeds] = [args.text('storage'), args.texts('join')]
   const size = (name: string, min: number): number | undefined =>
     args.text(name) === undefined ? undefined : args.whole(name, min, min, 65_535)
-  return mergeOptions(
-    { bind: '127.0.0.1:7946', ...readConfig(args) },
-    {
-      name: args.text('name'),
-      cluster: args.text('cluster'),
-      bind: args.text('bind'),
-      advertise: args.text('advertise'),
-      seeds: seeds.length === 0 ? undefined : seeds,
-      tags: Object.fromEntries(args.pairs('tag')),
-      keys,
-      profile: args.text('profile') as ClusterOptions['profile'],
-      locks: args.flag('manual-bootstrap') ? { bootstrap: 'manual' } : undefined,
-      bootstrapExpect: size('bootstrap-expect', 1),
-      deploymentSize: size('deployment-size', 0),
-      storage: storage === undefined ? undefined : { path: storage },
-      limits: limitsFromArgs(args),
-    },
-  )
+  return mergeOptions(readConfig(args), {
+    name: args.text('name'),
+    cluster: args.text('cluster'),
+    bind: args.text('bind'),
+    advertise: args.text('advertise'),
+    seeds: seeds.length === 0 ? undefined : seeds,
+    tags: Object.fromEntries(args.pairs('tag')),
+    keys,
+    profile: args.text('profile') as ClusterOptions['profile'],
+    locks: args.flag('manual-bootstrap') ? { bootstrap: 'manual' } : undefined,
+    bootstrapExpect: size('bootstrap-expect', 1),
+    deploymentSize: size('deployment-size', 0),
+    storage: storage === undefined ? undefined : { path: storage },
+    limits: limitsFromArgs(args),
+  })
 }
 
 const hasKeys = ({ keys }: ClusterOptions): boolean =>
@@ -162,9 +164,9 @@ async function untilStopped(cluster: Cluster, signals: SignalHandler, log: Logge
   for await (const event of cluster.events()) {
     if (event.type === 'nameConflict')
       throw new Error(`another live member already has the name ${event.member.name}`)
-    // Only an internal error stops the member. It keeps running after other errors, such as storage errors.
+    // The member keeps running after other errors, such as storage errors.
     if (event.type !== 'error' || !(event.error instanceof HearsayError)) continue
-    if (event.error.code === 'ERR_HEARSAY_INTERNAL') failure = event.error
+    if (event.error.code === 'ERR_HEARSAY_INTERNAL' || isLoopbackRejection(event.error)) failure = event.error
   }
   if (failure !== undefined) throw failure
   if (!signals.began) log.info?.({}, 'left the cluster on an HTTP request')
@@ -192,7 +194,7 @@ const agent: Command = {
     name: { value: 'NAME', help: 'member name, unique in the cluster; default <hostname>-<random>' },
     bind: {
       value: 'HOST:PORT',
-      help: 'address for gossip, UDP and TCP; default 127.0.0.1:7946, which other machines cannot reach',
+      help: 'address for gossip, UDP and TCP; default 127.0.0.1:7946, or 0.0.0.0:7946 if the seeds need it',
     },
     advertise: {
       value: 'HOST:PORT',
@@ -240,7 +242,7 @@ const agent: Command = {
     const keys = keysFile === undefined ? undefined : readKeys(keysFile)
     const options = clusterOptionsFromArgs(args, keys)
     const tokens = readTokens(findExposure(http.host, hasKeys(options)))
-    const cluster = await Cluster.start({ ...options, logger: log })
+    const cluster = await startReachable({ ...options, logger: log }, DEFAULT_PORT)
     try {
       signals.take(
         cluster,

@@ -1,7 +1,7 @@
 import { networkInterfaces } from 'node:os'
-import { HearsayError } from '../common/errors.js'
+import { HearsayError, messageOf } from '../common/errors.js'
 
-const rejections = new WeakSet<object>()
+const REJECTION = 'this member has a loopback address'
 
 /** Whether the host of `host:port` is an address of this machine. */
 export function isLocalAddress(address: string): boolean {
@@ -11,11 +11,9 @@ export function isLocalAddress(address: string): boolean {
 
 /** The error of a member on loopback whose cluster has a member at `remote`, on another machine. */
 export function loopbackRejection(remote: string): HearsayError {
-  const text = `this member has a loopback address, which the member at ${remote} on another machine cannot reach. Set bind to a network address, such as '0.0.0.0:0'`
-  const error = new HearsayError('ERR_HEARSAY_BIND', text)
-  rejections.add(error)
-  return error
+  const text = `${REJECTION}, which the member at ${remote} on another machine cannot reach. Set bind to a network address, such as '0.0.0.0:0'`
+  return new HearsayError('ERR_HEARSAY_BIND', text)
 }
 
-/** Whether this error comes from {@link loopbackRejection}. */
-export const isLoopbackRejection = (error: unknown): boolean => error instanceof Error && rejections.has(error)
+/** Whether this is the error of {@link loopbackRejection}, or a copy of it. */
+export const isLoopbackRejection = (error: unknown): boolean => messageOf(error).startsWith(REJECTION)

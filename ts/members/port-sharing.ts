@@ -2,8 +2,6 @@ import type cluster from 'node:cluster'
 import { existsSync } from 'node:fs'
 // Import the whole module, because webpack replaces a `createRequire` that is imported by name.
 import Module from 'node:module'
-import { isIP } from 'node:net'
-import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import { warnOnce } from '../common/check.js'
 import { codeOf, type HearsayError } from '../common/errors.js'
@@ -11,6 +9,7 @@ import type { Log } from '../common/log.js'
 import { perProcess } from '../common/per-process.js'
 import { after, sleep } from '../common/timers.js'
 import type { CheckedOptions } from '../options/check.js'
+import { isLocalAddress } from './loopback.js'
 import type { Waiters } from './ready.js'
 
 /** Maximum member names that `startNamed` tries after name conflicts, including the configured name. */
@@ -195,12 +194,7 @@ export function warnOfLoneWorker({ bind, seeds }: CheckedOptions, log: Log, isAl
 /**
  * Whether a process manager runs several copies of this process, and the address `other` is on this machine.
  */
-function sharesProcessManager(other: string): boolean {
-  if (!isManagedWorker()) return false
-  const host = other.slice(0, other.lastIndexOf(':')).replace(/^\[|\]$/g, '')
-  const addresses = Object.values(networkInterfaces()).flat()
-  return isIP(host) !== 0 && addresses.some((address) => address?.address === host)
-}
+const sharesProcessManager = (other: string): boolean => isManagedWorker() && isLocalAddress(other)
 
 /** Appends a dash and eight random hex digits to a name, truncating the name if necessary. */
 function withRandomSuffix(name: string): string {

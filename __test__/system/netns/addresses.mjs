@@ -1,10 +1,12 @@
 // Tests which addresses members choose in common networks, when they are bound to all addresses and `advertise` is not set.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { temporary } from '../../../scripts/build/tools.mjs'
+import { fileURLToPath } from 'node:url'
+import { run, temporary } from '../../../scripts/build/tools.mjs'
 import { check, until } from '../../support/until.mjs'
 import { PORT } from './lab.mjs'
 
 const LOOK_MS = 100
+const CLI = fileURLToPath(new URL('../../../dist/cli.cjs', import.meta.url))
 
 /** Checks that within `timeoutMs` every member knows exactly these members at these addresses as alive, and still does so 3 s later. */
 async function settled(lab, addresses, timeoutMs = 30_000) {
@@ -39,6 +41,7 @@ async function spreads(lab, writer) {
 
 const two = { a: { lan: ['10.9.0.1/24'] }, b: { lan: ['10.9.0.2/24'] } }
 const at = (ip, port = PORT) => `${ip}:${port}`
+const onLoopback = { name: 'script', bind: '127.0.0.1:0' }
 const both = { a: at('10.9.0.1'), b: at('10.9.0.2') }
 
 /** Each case connects machines, starts members there and checks them. */
@@ -59,6 +62,39 @@ export const addresses = {
     const seeds = [at('host-a'), at('host-b')]
     await Promise.all([lab.start('a', seeds), lab.start('b', seeds)])
     return settled(lab, both)
+  },
+
+  'a script on loopback is rejected, and the lock command is not': async (lab) => {
+    lab.connect(two)
+    await lab.start('a')
+    await lab.start('b', [at('10.9.0.1')])
+    await settled(lab, both)
+    for (const seed of ['127.0.0.1', '10.9.0.1']) {
+      const outcome = await lab.start('a', [at(seed)], onLoopback).then(() => 'started', String)
+      check(/ERR_HEARSAY_BIND.*Set bind/.test(outcome), `through ${seed}: ${outcome}`)
+    }
+    const lock = ['lock', '--cluster', 'lab', '--join', at('127.0.0.1'), '--wait', '60', 'job', '--', 'true']
+    const { code, output } = await run([...lab.launcher('a'), process.execPath, CLI, ...lock], {
+      quiet: true,
+    })
+    check(code === 0, `hearsay lock exited with ${code}: ${output}`)
+    return {}
+  },
+
+  'a script on loopback leaves when a second machine joins, and its writes stay': async (lab) => {
+    lab.connect(two)
+    await lab.start('a')
+    const script = await lab.start('a', [at('127.0.0.1')], onLoopback)
+    await script.call('set', [['key', 'value']])
+    const b = await lab.start('b', [at('10.9.0.1')])
+    const isGone = async () => (await b.call('view')).size === 2
+    const why = () => script.call('set', [['late', 1]]).then(() => '', String)
+    await until('the script has stopped', 15_000, async () => /STOPPED.*Set bind/.test(await why()), LOOK_MS)
+    await until('b has seen it go', 15_000, isGone, LOOK_MS)
+    const { members } = await b.call('view')
+    check(!members.some(({ liveness }) => liveness === 'dead'), 'the script was declared dead')
+    await until('b has its write', 15_000, async () => (await b.call('get', ['key']))[0] === 'value', LOOK_MS)
+    return {}
   },
 
   'another network has the default route': async (lab) => {
