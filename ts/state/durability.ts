@@ -3,6 +3,7 @@ import { type Acknowledged, DEFAULT_TIMEOUT_MS, type PendingCalls } from '../add
 import { attempt, callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
+import { SeedRefusal, type SeedRefusalHost } from './seed-refusal.js'
 import { type Awaited, outcomeOf, type SlowCalls } from './slow-calls.js'
 import { type Spread, spreadTimeoutError } from './spread.js'
 
@@ -12,7 +13,7 @@ const ALL_PEERS = 2 ** 32 - 1
 const hasAnnouncedLeave = (native: NativeCluster): boolean => readMember(native.me())?.liveness === 'left'
 
 /** @internal What {@link Durability} needs from its cluster. */
-export interface DurabilityHost {
+export interface DurabilityHost extends SeedRefusalHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   pending: PendingCalls
@@ -22,10 +23,12 @@ export interface DurabilityHost {
 /** @internal Waits until writes are replicated (`state.spread`) or on disk (`state.flush`). */
 export class Durability {
   readonly #host: DurabilityHost
+  readonly #seedRefusal: SeedRefusal
   #lastFlushId = 0
 
   constructor(host: DurabilityHost) {
     this.#host = host
+    this.#seedRefusal = new SeedRefusal(host)
   }
 
   /**
@@ -42,7 +45,12 @@ export class Durability {
     const wait = slowCalls.track('spread', key, () => this.#awaited(waiter))
     let outcome = 'ok'
     try {
-      const acknowledged = await pending.waitForAcks(start, signal)
+      let acknowledged = await pending.waitForAcks(start, signal)
+      if (this.#mayLackCluster(acknowledged)) {
+        const hasWaited = await this.#seedRefusal.check(shortKey, timeoutMs, signal)
+        // The member may have joined meanwhile.
+        if (hasWaited) acknowledged = await pending.waitForAcks(start, signal)
+      }
       if (acknowledged.count < acknowledged.of)
         throw this.#hasLeft() ? stoppedError() : spreadTimeoutError(shortKey, timeoutMs, acknowledged)
     } catch (error) {
@@ -52,6 +60,11 @@ export class Durability {
       slowCalls.untrack(wait)
       slowCalls.record(wait, wait.startedAt, outcome)
     }
+  }
+
+  /** Whether all peers have acknowledged, but may be none or only other workers that have found no seed. */
+  #mayLackCluster({ count, of }: Acknowledged): boolean {
+    return count >= of && (of === 0 || attempt(() => this.#host.native().isReady()) === false)
   }
 
   #awaited(waiter: number | undefined): Awaited | undefined {
