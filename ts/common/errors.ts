@@ -69,7 +69,7 @@ const CODES = [
  * | `ERR_HEARSAY_LOCK_LOST` | A lock was lost while its function ran, or before a fenced write. Also the abort reason of its `signal`. |
  * | `ERR_HEARSAY_STOPPED` | The member has left or stopped. |
  * | `ERR_HEARSAY_TIME` | A timestamp passed to a `PhiAccrualDetector` is not finite or goes backwards. |
- * | `ERR_HEARSAY_SEED` | A seed does not resolve or answer. Reported only in the `seedFailed` event. |
+ * | `ERR_HEARSAY_SEED` | A seed does not resolve or answer (`seedFailed`), or refuses this member (`spread`). |
  * | `ERR_HEARSAY_SYSTEM` | The operating system could not provide a thread, socket, file descriptor or random bytes. |
  * | `ERR_HEARSAY_LOAD` | A cache's `load` failed in another process, or requested the key that it was loading. |
  * | `ERR_HEARSAY_INTERNAL` | A bug in hearsay. |

@@ -405,7 +405,8 @@ export class State<S extends SchemaShape = NoSchema> {
    *
    * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs`, naming the missing members. The write was applied and
    * keeps replicating. Also `ERR_HEARSAY_KEY` if this member knows no write of the key, `ERR_HEARSAY_BUSY`
-   * above 65,536 waiting calls, `ERR_HEARSAY_STOPPED` or an `AbortError`.
+   * above 65,536 waiting calls, `ERR_HEARSAY_SEED` while a seed refuses this member's keys or label,
+   * `ERR_HEARSAY_STOPPED` or an `AbortError`.
    * @example
    * ```ts
    * const { version } = cluster.state.set('config', { retries: 5 })
