@@ -6,7 +6,6 @@ import { HearsayError } from './common/errors.js'
 import { perProcess } from './common/per-process.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
 import { isNextBuild, starters } from './first-use.js'
-import { leaveAtExit } from './operation/leave-now.js'
 import { environmentOptions, nameVariable } from './options/environment.js'
 import type { ClusterOptions } from './options/options.js'
 import { checkStartOptions } from './options/unsafe.js'
@@ -117,7 +116,6 @@ function startMember(configured: ClusterOptions | undefined): MemberStart {
       if (slot.start === start) slot.start = undefined
       throw isOwn ? error : nameVariable(error)
     }
-    leaveAtExit(start.cluster)
     notifyStartListeners()
     return start.cluster
   }

@@ -97,6 +97,34 @@ test('the last call of ref() or unref() decides whether the process stays alive'
   t.like(await free, { code: 0, signal: null, stdout: 'up\n' })
 })
 
+test('a process that exits after unref() delivers its last write and broadcast, and leaves', async (t) => {
+  await using server = await startSteadyMember()
+  const heard: unknown[] = []
+  server.subscribe('news', (text) => void heard.push(text))
+  const { code, stderr } = await child(`
+    const c = await Cluster.start({ name: 'script', seeds: ['${server.self.address}'] })
+    await c.unref().ready({ members: 2, timeoutMs: 60_000 })
+    for (let i = 0; i < 11; i++) c.unref()
+    c.state.set('last', 1)
+    c.broadcast('news', 'last')`)
+  t.deepEqual([code, stderr], [0, ''])
+  await until(() => server.size === 1)
+  t.is(server.member('script')?.liveness, 'left')
+  await until(() => heard.length > 0 && server.state.has('last'))
+  t.deepEqual(heard, ['last'])
+})
+
+test('an unref() member that has stopped leaves nothing to do at exit', async (t) => {
+  const { stdout } = await child(`
+    const before = process.listenerCount('exit')
+    const members = await Promise.all([1, 2].map(() => Cluster.start()))
+    for (const member of members) member.unref()
+    console.log(process.listenerCount('exit') - before)
+    for (const member of members) await member.stop()
+    console.log(process.listenerCount('exit') - before)`)
+  t.is(stdout, '1\n0\n')
+})
+
 test('pending calls keep the process alive after unref()', async (t) => {
   await using server = await Cluster.start({ name: 'server', profile: 'local' })
   server.respond('slow', () => new Promise((resolve) => setTimeout(resolve, 700, 1)))
