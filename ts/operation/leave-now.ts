@@ -33,9 +33,20 @@ export function leaveNow(cluster: object): void {
   }
 }
 
+/** The members that leave at exit. They share one listener, because Node.js warns of more than ten. */
+const leavingAtExit = new Set<object>()
+
+function leaveAll(): void {
+  for (const cluster of leavingAtExit) leaveNow(cluster)
+}
+
 /** @internal Leaves the cluster when the process exits, unless the member has stopped by then. */
 export function leaveAtExit(cluster: object): void {
-  const leave = (): void => leaveNow(cluster)
-  process.once('exit', leave)
-  void internalsOf(cluster).stopped?.then(() => process.off('exit', leave))
+  if (leavingAtExit.has(cluster)) return
+  if (leavingAtExit.size === 0) process.once('exit', leaveAll)
+  leavingAtExit.add(cluster)
+  void internalsOf(cluster).stopped?.then(() => {
+    leavingAtExit.delete(cluster)
+    if (leavingAtExit.size === 0) process.off('exit', leaveAll)
+  })
 }
