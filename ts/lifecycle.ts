@@ -22,6 +22,7 @@ import { postponeLeave, shouldPostponeLeave } from './coordination/last-voter.js
 import { warnOfReadableStore } from './health/store-mode.js'
 import { internalsOf, limitReporterOf, roundTripsOf } from './internals.js'
 import type { Published } from './members/announcer.js'
+import { awaitArrivingState } from './members/arriving-state.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
 import { logEvent } from './members/log-records.js'
@@ -178,6 +179,10 @@ export class Lifecycle implements ComponentHost {
       Promise.all([join, synced]).then(() => joined.resolve(), joined.reject)
       await joined.promise
       this.#throwIfStopped()
+      if (this.#options.waitsForState && !waiters.reached({ members: 1, ready: true })) {
+        await awaitArrivingState({ waiters, pagesReceived: () => this.#pagesReceived() })
+        this.#throwIfStopped()
+      }
     } finally {
       this.#pendingStartStep = undefined
     }
@@ -264,6 +269,13 @@ export class Lifecycle implements ComponentHost {
     serveOperators(this.#cluster, router, (error) =>
       log.write('warn', { error }, 'an operator request failed'),
     )
+  }
+
+  #pagesReceived(): number {
+    return this.callOr(0, () => {
+      const { join, transfer } = this.metrics()
+      return join.pagesReceived + transfer.pagesReceived
+    })
   }
 
   #throwIfStopped(): void {
