@@ -52,6 +52,9 @@ interface ProcessMemberSlot {
 
 const slot = perProcess<ProcessMemberSlot>('member', () => ({ listeners: [], followers: new Set() }))
 
+/** The options of a member that nothing has configured. */
+const STANDALONE: ClusterOptions = {}
+
 /** The options that decide which cluster a member joins. */
 const CLUSTER_IDENTITY_OPTIONS = ['bind', 'advertise', 'seeds', 'keys', 'cluster', 'name'] as const
 
@@ -61,13 +64,16 @@ const CLUSTER_IDENTITY_OPTIONS = ['bind', 'advertise', 'seeds', 'keys', 'cluster
  */
 export const configuredOptions = (): ClusterOptions | undefined => slot.options ?? environmentOptions()
 
-/** @internal Throws what a start of this process's member would throw about its options, without starting it. */
+/**
+ * @internal Throws what a start of this process's member would throw about its options, without starting it. A
+ * process without options passes, because a module that is loaded later may still configure the member.
+ */
 export function checkProcessOptions(): void {
-  if (slot.start !== undefined) return
+  const options = configuredOptions()
   try {
-    checkStartOptions(configuredOptions())
+    if (options !== undefined) checkStartOptions(options)
   } catch (error) {
-    throw slot.options === undefined ? nameVariable(error) : error
+    throw options === slot.options ? error : nameVariable(error)
   }
 }
 
@@ -106,7 +112,7 @@ export function whenMemberStarted(listener: (cluster: Cluster) => void): void {
 }
 
 function startMember(configured: ClusterOptions | undefined): MemberStart {
-  const options = configured ?? { bind: '127.0.0.1:0' }
+  const options = configured ?? STANDALONE
   const isOwn = options === slot.options
   const run = async (): Promise<Cluster> => {
     await slot.leaving
@@ -144,7 +150,11 @@ export function processMember(): Promise<Cluster> {
     return Promise.reject(new HearsayError('ERR_HEARSAY_STOPPED', text))
   }
   if (slot.start?.isProvisional && slot.options !== undefined) leave().catch(() => {})
-  slot.start ??= startMember(configuredOptions())
+  try {
+    slot.start ??= startMember(configuredOptions())
+  } catch (error) {
+    return Promise.reject(error)
+  }
   return slot.start.started
 }
 

@@ -26,7 +26,7 @@ import { awaitArrivingState } from './members/arriving-state.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
 import { logEvent } from './members/log-records.js'
-import { PortSharing, warnOfLoneWorker } from './members/port-sharing.js'
+import { PortSharing } from './members/port-sharing.js'
 import { READS_STREAMS } from './messages/transport.js'
 import { binding, type NativeCluster } from './native.js'
 import type { Metrics } from './operation/metrics/metrics.js'
@@ -170,7 +170,6 @@ export class Lifecycle implements ComponentHost {
       const joined = deferred<void>()
       this.#pendingStartStep = joined
       warnOfMistakes(this.#options, log)
-      warnOfLoneWorker(this.#options, log, () => this.callOr(0, (native) => native.liveCount()) === 1)
       warnOfReadableStore(this.#options.storage?.path, log)
       health.update()
       const join = typeof seeds === 'function' ? joining.discover(seeds) : this.#firstJoin

@@ -148,7 +148,9 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
 
   #startMember(options: ClusterOptions): Promise<Cluster<S>> {
     const seed = this.running[0]?.self.address
-    return Cluster.start<S>({ ...(seed === undefined ? {} : { seeds: [seed] }), ...options })
+    // A worker of PM2 or `node:cluster` needs an explicit address.
+    const { bind = '127.0.0.1:0' } = options
+    return Cluster.start<S>({ ...(seed === undefined ? {} : { seeds: [seed] }), ...options, bind })
   }
 
   /**

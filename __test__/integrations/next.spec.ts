@@ -120,3 +120,14 @@ test('an instance without keys exits when it starts or gets a request, but not d
   await trusting.call('configure', 'phase-production-server')
   t.is(await trusting.call('get', '/prices'), 'as built')
 })
+
+test('an instance with a misspelled variable or a size without seeds exits, unless it has its own cluster', async (t) => {
+  for (const env of [{ HEARSAY_SEED: '127.0.0.1:1' }, { HEARSAY_BOOTSTRAP_EXPECT: '3' }]) {
+    const lone = await instance(t, env)
+    await t.throwsAsync(lone.call('get', '/prices'), { message: /ended with 1$/ })
+  }
+  const env = { HEARSAY_SEED: '127.0.0.1:1', __NEXT_PRIVATE_STANDALONE_CONFIG: '{}' }
+  const own = await instance(t, { ...env, OWN_CLUSTER: env.HEARSAY_SEED })
+  await own.call('configure', 'phase-production-server')
+  t.is(await own.call('get', '/prices'), 'as built')
+})

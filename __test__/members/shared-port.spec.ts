@@ -48,25 +48,34 @@ for (const form of ['no seeds', 'their own port', 'a function'] as const) {
   })
 }
 
-for (const [manager, setUp] of Object.entries({
-  'node:cluster': `
-    process.send = () => {}
-    process.getBuiltinModule = undefined // as in Node.js 21 to 22.2
-    Object.assign((await import('node:cluster')).default, { isWorker: true })`,
-  PM2: "process.env.NODE_APP_INSTANCE = '1'",
-})) {
-  test(`a worker of ${manager} warns once if its options cannot lead it to the other workers`, async (t) => {
-    const { stderr } = await child(`
-      const members = [await Cluster.start({ name: 'no-worker' })]
-      ${setUp}
-      const start = async (options) => members.push(await Cluster.start(options))
-      await start({ name: 'fixed-port', bind: '127.0.0.1:${await freePort()}' })
-      await start({ name: 'joined' })
-      await start({ name: 'seeded', seeds: [members.at(-1).self.address] })
-      await start({ name: 'lone' })
-      await start({ name: 'second' })
-      await new Promise((resolve) => setTimeout(resolve, 3_100))
-      await Promise.all(members.map((member) => member.stop()))`)
-    t.regex(stderr, /^hearsay: lone: this worker is not connected to the other workers\. .*bind: .*\n$/)
+const CLUSTER_WORKER = `
+  process.send = () => {}
+  process.getBuiltinModule = undefined // as in Node.js 21 to 22.2
+  Object.assign((await import('node:cluster')).default, { isWorker: true })`
+const pm2 = (exec_mode: string, number: string): string =>
+  `Object.assign(process.env, ${JSON.stringify({ exec_mode, instance_var: 'NUMBER', NUMBER: number })})`
+
+for (const [worker, setUp, isRefused] of [
+  ['a worker of node:cluster', CLUSTER_WORKER, true],
+  ["PM2's second instance", pm2('fork_mode', '1'), true],
+  ['a worker of a primary that PM2 has started', `${pm2('fork_mode', '0')};${CLUSTER_WORKER}`, true],
+  ["PM2's first instance", `${pm2('cluster_mode', '0')};${CLUSTER_WORKER}`, false],
+  ['an instance that another tool has numbered', "process.env.NODE_APP_INSTANCE = '1'", false],
+] as const) {
+  test(`${worker} ${isRefused ? 'needs' : 'needs no'} bind or seeds`, async (t) => {
+    const { stdout, stderr } = await child(
+      `${setUp}
+      const { lazyCluster } = await import('./dist/index.js')
+      const { createTestCluster } = await import('./dist/testing.js')
+      const outcome = (started) => started.then(() => 'starts', ({ message }) => /bind is needed/.exec(message)?.[0])
+      const apart = await Cluster.start({ bind: '127.0.0.1:0' })
+      const lone = [Cluster.start(), Cluster.start({ seeds: [] }), lazyCluster()()]
+      const others = [Cluster.start({ seeds: [apart.self.address] }), createTestCluster(1)]
+      console.log(JSON.stringify(await Promise.all([...lone, ...others].map(outcome))))
+      process.exit(0)`,
+      { fromDist: true },
+    )
+    const lone = Array(3).fill(isRefused ? 'bind is needed' : 'starts')
+    t.deepEqual(JSON.parse(stdout), [...lone, 'starts', 'starts'], stderr)
   })
 }

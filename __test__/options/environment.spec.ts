@@ -25,18 +25,41 @@ test('variables are trimmed, and lists may have one item per line', (t) => {
   })
 })
 
-test.serial('an expected size without seeds causes one warning', async (t) => {
-  const warnings: string[] = []
-  const record = ({ message }: Error) => warnings.push(message)
-  process.on('warning', record)
-  t.teardown(() => process.off('warning', record))
-  const countAfter = async (expected: string): Promise<number> => {
-    t.is(environmentOptions({ HEARSAY_SEEDS: '', HEARSAY_BOOTSTRAP_EXPECT: expected }), undefined)
-    await new Promise(setImmediate)
-    return warnings.filter((text) => text.startsWith('HEARSAY_BOOTSTRAP_EXPECT is ignored')).length
+test('a cluster size without seeds is rejected, unless it is one', (t) => {
+  for (const name of ['HEARSAY_BOOTSTRAP_EXPECT', 'HEARSAY_DEPLOYMENT_SIZE']) {
+    for (const size of ['', '1']) t.is(environmentOptions({ HEARSAY_SEEDS: '', [name]: size }), undefined)
+    t.throws(() => environmentOptions({ HEARSAY_SEEDS: '', [name]: '3' }), {
+      code: 'ERR_HEARSAY_OPTION',
+      message: new RegExp(`^HEARSAY_SEEDS is empty, but ${name} is 3.* unset ${name}`),
+    })
   }
-  t.deepEqual([await countAfter(''), await countAfter('1')], [0, 0])
-  t.deepEqual([await countAfter('3'), await countAfter('3')], [1, 1])
+})
+
+test('a misspelled variable is rejected while the real one is empty', (t) => {
+  for (const [misspelled, known] of Object.entries({
+    HEARSAY_SEED: 'HEARSAY_SEEDS',
+    HERSAY_SEEDS: 'HEARSAY_SEEDS',
+    hearsay_seeds: 'HEARSAY_SEEDS',
+    HEARSAY_BNID: 'HEARSAY_BIND',
+    HEARSAY_KEY: 'HEARSAY_KEYS',
+    HEARSAY_BOOTSTRAP_EXPECTED: 'HEARSAY_BOOTSTRAP_EXPECT',
+  })) {
+    t.throws(() => environmentOptions({ [misspelled]: 'SECRET', [known]: '' }), {
+      code: 'ERR_HEARSAY_OPTION',
+      message: `${misspelled} is set, but hearsay reads ${known}, which is empty. Rename the variable, or unset it`,
+    })
+    t.notThrows(() => environmentOptions({ [misspelled]: '1', [known]: '1' }))
+    t.notThrows(() => environmentOptions({ [misspelled]: '' }))
+  }
+})
+
+test('the variables of Kubernetes services and of the command line are not misspellings', (t) => {
+  const injected = ['PORT', 'SERVICE_HOST', 'SERVICE_PORT', 'PORT_7946_UDP'].flatMap((suffix) =>
+    ['HEARSAY', 'HEARSAY_SEEDS', 'HEARSAY_CLUSTER'].map((service) => `${service}_${suffix}`),
+  )
+  const others = ['HTTP', 'TOKEN', 'READ_TOKEN', 'LOCK_TOKEN', 'ADDON_PATH', 'BUILT', 'HOME', 'HOST']
+  const names = [...injected, ...others.map((suffix) => `HEARSAY_${suffix}`)]
+  t.is(environmentOptions(Object.fromEntries(names.map((name) => [name, '1']))), undefined)
 })
 
 test('the error for an invalid variable names it', async (t) => {

@@ -20,7 +20,7 @@ const loadNodeRuntime = (): Promise<typeof import('./next/node-runtime.js')> | u
 
 // The standalone output never calls `withHearsay`, but loads this file as its cache handler when it starts.
 if (process.env.__NEXT_PRIVATE_STANDALONE_CONFIG !== undefined)
-  void loadNodeRuntime()?.then((node) => node.exitIfMisconfigured())
+  void loadNodeRuntime()?.then((node) => node.checkEnvironmentAtStart())
 
 /**
  * Shares revalidations over your own cluster, instead of one configured by environment variables.
@@ -116,7 +116,7 @@ export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]
   return async (...given) => {
     const own = await (typeof config === 'function' ? config(...given) : config)
     const node = await loadNodeRuntime()
-    if (given[0] === 'phase-production-server') node?.exitIfMisconfigured()
+    if (given[0] === 'phase-production-server') node?.checkEnvironmentAtStart()
     const handler = node?.handlerPath()
     const external = [...(own.serverExternalPackages ?? []), ...(node?.importNames() ?? [])]
     return {

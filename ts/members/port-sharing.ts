@@ -1,16 +1,13 @@
-import type cluster from 'node:cluster'
 import { existsSync } from 'node:fs'
-// Import the whole module, because webpack replaces a `createRequire` that is imported by name.
-import Module from 'node:module'
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import { warnOnce } from '../common/check.js'
 import { codeOf, type HearsayError } from '../common/errors.js'
-import type { Log } from '../common/log.js'
 import { perProcess } from '../common/per-process.js'
-import { after, sleep } from '../common/timers.js'
+import { sleep } from '../common/timers.js'
 import type { CheckedOptions } from '../options/check.js'
+import { isManagedWorker } from '../options/workers.js'
 import type { Waiters } from './ready.js'
 
 /** Maximum member names that `startNamed` tries after name conflicts, including the configured name. */
@@ -31,9 +28,6 @@ const BASE_NAME_BYTES_MAX = 119
  */
 const PORT_TAKE_OVER_MS = 2_500
 
-/** How long a worker without seeds has to call `join`, or to be joined, before it warns. */
-const LONE_WORKER_GRACE_MS = 3_000
-
 /**
  * The name conflict errors after which `startNamed` retries with another name, because the conflict is with
  * another copy of this process.
@@ -42,8 +36,6 @@ const resolvableConflicts = new WeakSet<object>()
 
 /** The `bind` option of each running member in this thread that has a fixed port. */
 const binds = perProcess('binds', () => new Map<PortSharing, string>())
-
-const loneWorker = perProcess('lone worker', () => ({ hasWarned: false }))
 
 /** One attempt to start a member. */
 interface StartAttempt<T> {
@@ -167,30 +159,6 @@ export class PortSharing {
 
 /** The port of `host:port`. */
 const portOf = (address: string): string => address.slice(address.lastIndexOf(':') + 1)
-
-/** Whether this is a worker of `node:cluster`. Loads it lazily, because it costs memory. */
-const isClusterWorker = (): boolean =>
-  process.send !== undefined &&
-  (Module.createRequire(process.execPath)('node:cluster') as typeof cluster).isWorker
-
-/** Whether PM2 or `node:cluster` has started this process. */
-export const isManagedWorker = (): boolean => process.env.NODE_APP_INSTANCE !== undefined || isClusterWorker()
-
-/** Warns once if this process is one of several workers, and its options cannot lead it to the others. */
-export function warnOfLoneWorker({ bind, seeds }: CheckedOptions, log: Log, isAlone: () => boolean): void {
-  if (portOf(bind) !== '0' || typeof seeds === 'function' || seeds.length > 0) return
-  // PM2 also numbers an application's only process, with 0.
-  if (!(Number(process.env.NODE_APP_INSTANCE) > 0 || isClusterWorker())) return
-  after(LONE_WORKER_GRACE_MS, () => {
-    if (loneWorker.hasWarned || !isAlone()) return
-    loneWorker.hasWarned = true
-    log.advise(
-      { bind },
-      'this worker is not connected to the other workers',
-      "Each worker has its own state, locks and leaders. If there are several, set the same fixed port in all, as in bind: '127.0.0.1:7946' or HEARSAY_BIND.",
-    )
-  }).unref()
-}
 
 /**
  * Whether a process manager runs several copies of this process, and the address `other` is on this machine.

@@ -1,4 +1,4 @@
-import { warnOnce } from '../common/check.js'
+import { distance } from '../common/check.js'
 import { codeOf, HearsayError, messageOf } from '../common/errors.js'
 import type { ClusterOptions } from './options.js'
 
@@ -15,23 +15,72 @@ const list = (text: string | undefined): string[] =>
 /** Parses a number. Other text stays as it is, so that `Cluster.start` shows it in its error. */
 const numeric = (text: string): number => (Number.isNaN(Number(text)) ? text : Number(text)) as number
 
+const OPTION_VARIABLES = [
+  'HEARSAY_SEEDS',
+  'HEARSAY_KEYS',
+  'HEARSAY_BIND',
+  'HEARSAY_ADVERTISE',
+  'HEARSAY_CLUSTER',
+  'HEARSAY_NAME',
+  'HEARSAY_BOOTSTRAP_EXPECT',
+  'HEARSAY_DEPLOYMENT_SIZE',
+] as const
+
+/** In a name up to this length, two edits can give an unrelated word, such as HOME for NAME. */
+const SHORT_NAME_LENGTH_MAX = 'HEARSAY_SEEDS'.length
+
+const sortLetters = (name: string): string => [...name.toUpperCase()].sort().join('')
+
+/** Whether `name` differs from `known` only in case, by one edit or swap, or by two edits of a long name. */
+function isNearMiss(name: string, known: string): boolean {
+  if (Math.abs(name.length - known.length) > 2) return false
+  const allowsTwo = known.length > SHORT_NAME_LENGTH_MAX || sortLetters(name) === sortLetters(known)
+  return distance(name, known) <= (allowsTwo ? 2 : 1)
+}
+
+/** Throws if a variable is set whose name is a near miss of an unset one, so that its value would be ignored. */
+function rejectMisspelledVariable(env: NodeJS.ProcessEnv): void {
+  const names = Object.keys(env).filter((name) => variable(name, env) !== undefined)
+  for (const known of OPTION_VARIABLES.filter((name) => variable(name, env) === undefined)) {
+    const misspelled = names.find((name) => isNearMiss(name, known))
+    if (misspelled === undefined) continue
+    const text = `${misspelled} is set, but hearsay reads ${known}, which is empty. Rename the variable, or unset it`
+    throw new HearsayError('ERR_HEARSAY_OPTION', text)
+  }
+}
+
+/** Throws if a variable says that this standalone process has peers, each of which would grant its own locks. */
+function rejectMissingSeeds(env: NodeJS.ProcessEnv): void {
+  for (const name of ['HEARSAY_BOOTSTRAP_EXPECT', 'HEARSAY_DEPLOYMENT_SIZE']) {
+    if (Number(variable(name, env) ?? 1) <= 1) continue
+    const text = `HEARSAY_SEEDS is empty, but ${name} is ${variable(name, env)}: each process would grant its own locks and claims. Set HEARSAY_SEEDS, or unset ${name} to run standalone`
+    throw new HearsayError('ERR_HEARSAY_OPTION', text)
+  }
+}
+
+/** Whether the environment configures a member, which takes seeds or a bind address. */
+export const configuresMember = (env: NodeJS.ProcessEnv = process.env): boolean =>
+  list(env.HEARSAY_SEEDS).length > 0 || variable('HEARSAY_BIND', env) !== undefined
+
 /**
  * Reads cluster options from `HEARSAY_SEEDS`, `HEARSAY_KEYS`, `HEARSAY_BIND`, `HEARSAY_ADVERTISE`,
  * `HEARSAY_CLUSTER`, `HEARSAY_NAME`, `HEARSAY_BOOTSTRAP_EXPECT` and `HEARSAY_DEPLOYMENT_SIZE`. Returns
  * undefined if neither seeds nor a bind address are set.
+ *
+ * @throws `ERR_HEARSAY_OPTION` for a misspelled variable, or for a cluster size without seeds.
  */
 export function environmentOptions(env: NodeJS.ProcessEnv = process.env): ClusterOptions | undefined {
+  rejectMisspelledVariable(env)
+  if (!configuresMember(env)) {
+    rejectMissingSeeds(env)
+    return undefined
+  }
   const [seeds, keys] = [list(env.HEARSAY_SEEDS), list(env.HEARSAY_KEYS)]
   const [bind, advertise, cluster, name] = ['BIND', 'ADVERTISE', 'CLUSTER', 'NAME'].map((option) =>
     variable(`HEARSAY_${option}`, env),
   )
   const expected = variable('HEARSAY_BOOTSTRAP_EXPECT', env)
   const size = variable('HEARSAY_DEPLOYMENT_SIZE', env)
-  if (seeds.length === 0 && bind === undefined) {
-    const text = `HEARSAY_BOOTSTRAP_EXPECT is ignored, because HEARSAY_SEEDS is empty: this process runs standalone, and grants its own locks. Set HEARSAY_SEEDS`
-    if (expected !== undefined && expected !== '1') warnOnce('HEARSAY_BOOTSTRAP_EXPECT', () => text)
-    return undefined
-  }
   return {
     seeds,
     ...(keys.length === 0 ? {} : { keys }),

@@ -1,19 +1,34 @@
-// Rejects options that are valid one by one, but unsafe together.
+// Rejects options that are valid one by one, but would let strangers in or give wrong results.
 import { HearsayError } from '../common/errors.js'
 import { type CheckedOptions, checkClusterOptions, isLoopback, isNoKeys } from './check.js'
 import type { ClusterOptions } from './options.js'
+import { hasSiblingWorkers } from './workers.js'
 
-/** The opt-out comes first, because a key that is added in a rolling update splits the cluster. */
-const KEYS_REMEDY =
-  "If the cluster already runs without keys, set keys: ['none'] (HEARSAY_KEYS=none if the environment configures the member; --set keys=none for an agent), because a member with a key cannot join it. For a new cluster, pass a key from `hearsay keygen` in the option keys (HEARSAY_KEYS; --keys-file)"
+const unsafe = (cause: string, remedy: string): HearsayError =>
+  new HearsayError('ERR_HEARSAY_OPTION', `${cause}. ${remedy}`)
+
+function requireKeys({ bind, keys }: CheckedOptions, given: ClusterOptions): void {
+  if (keys.length > 0 || isLoopback(bind) || isNoKeys(given.keys)) return
+  // The opt-out comes first, because a key that is added in a rolling update splits the cluster.
+  throw unsafe(
+    `keys is needed: any host that can reach ${bind} could join, and read and change all data`,
+    "If the cluster already runs without keys, set keys: ['none'] (HEARSAY_KEYS=none if the environment configures the member; --set keys=none for an agent), because a member with a key cannot join it. For a new cluster, pass a key from `hearsay keygen` in the option keys (HEARSAY_KEYS; --keys-file)",
+  )
+}
+
+function requireContactWithWorkers({ seeds }: CheckedOptions, given: ClusterOptions): void {
+  const hasSeeds = typeof seeds === 'function' || seeds.length > 0
+  if (given.bind !== undefined || hasSeeds || !hasSiblingWorkers()) return
+  throw unsafe(
+    'bind is needed in a worker of PM2 or node:cluster: each worker would have its own state, locks and claims',
+    "Set the same port in all workers, as in bind: '127.0.0.1:7946'. To keep them apart, or to call join() later, set bind: '127.0.0.1:0'",
+  )
+}
 
 /** Validates the options of `Cluster.start`. Throws `ERR_HEARSAY_OPTION` if they are invalid or unsafe. */
 export function checkStartOptions(options: ClusterOptions | undefined): CheckedOptions {
   const checked = checkClusterOptions(options)
-  const { bind, keys } = checked
-  if (keys.length === 0 && !isLoopback(bind) && !isNoKeys(options?.keys)) {
-    const text = `keys is needed: any host that can reach ${bind} could join, and read and change all data`
-    throw new HearsayError('ERR_HEARSAY_OPTION', `${text}. ${KEYS_REMEDY}`)
-  }
+  requireKeys(checked, options ?? {})
+  requireContactWithWorkers(checked, options ?? {})
   return checked
 }

@@ -1,11 +1,12 @@
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { cache } from '../../cache/index.js'
-import { tagsOfProcess } from '../../cache/next/static.js'
+import { exitIfMisconfigured, tagsOfProcess } from '../../cache/next/static.js'
 import { type NextUseCacheHandler, nextUseCacheHandler } from '../../cache/next/use-cache.js'
 import { Cluster } from '../../cluster.js'
 import { findInstallation, manifestOf } from '../../installation.js'
 import { processMember, whenMemberStarted } from '../../lazy-cluster.js'
+import { configuresMember } from '../../options/environment.js'
 
 export {
   exitIfMisconfigured,
@@ -16,6 +17,14 @@ export {
 } from '../../cache/next/static.js'
 export { isNextBuild } from '../../first-use.js'
 export { importNames } from '../../installation.js'
+
+/**
+ * Exits a starting server whose environment configures a member that cannot start. Other mistakes show only at
+ * the first request, because the application may still configure its own member.
+ */
+export function checkEnvironmentAtStart(): void {
+  if (configuresMember()) exitIfMisconfigured()
+}
 
 /** Resolves the path of `hearsay/next`, for the Next.js configuration. */
 export function handlerPath(): string {
