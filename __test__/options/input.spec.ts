@@ -2,10 +2,9 @@ import { runInThisContext } from 'node:vm'
 import test from 'ava'
 import { integer } from '../../ts/common/check.js'
 import { encode } from '../../ts/common/codec.js'
-import type { Log } from '../../ts/common/log.js'
 import { Cluster } from '../../ts/index.js'
 import { checkClusterOptions } from '../../ts/options/check.js'
-import { warnOfMistakes } from '../../ts/options/mistakes.js'
+import { checkStartOptions } from '../../ts/options/unsafe.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { ask, collect, type Line } from '../support/http.js'
 
@@ -81,7 +80,7 @@ test('seeds and tokens are trimmed', async (t) => {
   await t.throwsAsync(a.listen({ port: 0, token, readToken: `${token}\n` }), { message: /must differ/ })
 })
 
-test('a label with a line ending and a storage path with ~ cause a warning', async (t) => {
+test('a label with a line ending causes a warning, and a storage path with ~ is rejected', async (t) => {
   const lines: Line[] = []
   await using _a = await Cluster.start({ cluster: 'prod\n', logger: collect(lines) })
   t.like(
@@ -89,9 +88,7 @@ test('a label with a line ending and a storage path with ~ cause a warning', asy
     { message: 'the cluster label has a line end or surrounding white space' },
   )
   // Call the check directly, because starting a member would create the directory.
-  const messages: string[] = []
-  const log = { advise: (_: object, message: string) => messages.push(message) } as never as Log
-  for (const path of ['~/data', './~data', '/data'])
-    warnOfMistakes(checkClusterOptions({ cluster: 'eu prod', storage: { path } }), log)
-  t.deepEqual(messages, ['storage.path starts with ~, which is not expanded'])
+  const check = (path: string) => () => checkStartOptions({ storage: { path } })
+  t.throws(check('~/data'), { code: 'ERR_HEARSAY_OPTION', message: /starts with ~.* put \.\/ before/ })
+  for (const path of ['./~/data', '/data']) t.notThrows(check(path))
 })

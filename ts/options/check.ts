@@ -315,8 +315,6 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   joinTimeoutMs: number
   /** Whether `start` outlasts `joinTimeoutMs` while the state is arriving, which only the default allows. */
   waitsForState: boolean
-  /** Whether `storage.path` started with `~` before it was made absolute. */
-  hasTildePath: boolean
   /** See {@link EXTENDS_LEASES}. */
   extendsLeases: boolean
 }
@@ -347,7 +345,6 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
     tags: checked.tags ?? {},
     keys: checked.keys ?? [],
     waitsForState: checked.joinTimeoutMs === undefined,
-    hasTildePath: options?.storage?.path.startsWith('~') === true,
     extendsLeases: [options ?? {}, globalThis].some((scope) => Reflect.get(scope, EXTENDS_LEASES) === true),
     profile: checked.profile ?? 'lan',
     codec: checked.codec ?? 'json',
@@ -381,7 +378,7 @@ const textOf = (value: unknown): string =>
 /** The checked options in the form that the addon takes. */
 export function nativeOptions(options: CheckedOptions): StartOptions {
   const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, ...others } = options
-  const { codec, logger, signal, waitsForState, hasTildePath, extendsLeases, ...settings } = others
+  const { codec, logger, signal, waitsForState, extendsLeases, ...settings } = others
   if (settings.gossip !== undefined) settings.gossip = engineGossip(settings.gossip)
   // `bytesPerSecondMax`, if set, is also the default limit for messages.
   const messageBytesPerSecondMax = settings.bandwidth?.bytesPerSecondMax

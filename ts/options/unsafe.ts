@@ -25,10 +25,19 @@ function requireContactWithWorkers({ seeds }: CheckedOptions, given: ClusterOpti
   )
 }
 
+function rejectTildePath({ storage }: CheckedOptions, given: ClusterOptions): void {
+  if (!given.storage?.path.startsWith('~')) return
+  throw unsafe(
+    'storage.path starts with ~, which is not expanded',
+    `To keep an existing store in ${storage?.path}, put ./ before the path. For the home directory, use path.join(os.homedir(), ...)`,
+  )
+}
+
 /** Validates the options of `Cluster.start`. Throws `ERR_HEARSAY_OPTION` if they are invalid or unsafe. */
 export function checkStartOptions(options: ClusterOptions | undefined): CheckedOptions {
   const checked = checkClusterOptions(options)
   requireKeys(checked, options ?? {})
   requireContactWithWorkers(checked, options ?? {})
+  rejectTildePath(checked, options ?? {})
   return checked
 }

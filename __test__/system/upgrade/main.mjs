@@ -12,7 +12,7 @@ import { parseArgs } from 'node:util'
 import { setup } from '../../../scripts/build/setup.mjs'
 import { until as wait } from '../../support/until.mjs'
 import { tryBursts } from './bursts.mjs'
-import { checkKeys } from './keys.mjs'
+import { checkKeys, checkWithoutKeys } from './keys.mjs'
 import { checkRealtime } from './realtime.mjs'
 import { checkStores } from './stores.mjs'
 import { checkTombstones } from './tombstones.mjs'
@@ -186,6 +186,7 @@ async function restartAll(isNew) {
 let failed = false
 try {
   await checkKeys(older, newer)
+  await checkWithoutKeys(older, newer)
   for (let i = 0; i < count; i++) members.push(await start(older, `m${i}`, false))
   await exchange(0)
   for (let i = 0; i < count; i++) {
