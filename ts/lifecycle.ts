@@ -26,6 +26,7 @@ import { awaitArrivingState } from './members/arriving-state.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
 import { logEvent } from './members/log-records.js'
+import { isLocalAddress, loopbackRejection } from './members/loopback.js'
 import { PortSharing } from './members/port-sharing.js'
 import { READS_STREAMS } from './messages/transport.js'
 import { binding, type NativeCluster } from './native.js'
@@ -369,6 +370,8 @@ export class Lifecycle implements ComponentHost {
       case 'memberDied':
       case 'memberLeft':
         return joining.departed()
+      case 'loopbackRejected':
+        return this.#handleLoopbackRejection(event.remote)
       case 'seedLookupDue':
         return joining.lookUpSoon()
       case 'lockGranted':
@@ -402,6 +405,20 @@ export class Lifecycle implements ComponentHost {
       if (Array.isArray(seeds)) this.#firstJoin ??= this.components.joining.wait()
     }
     this.#pendingStartStep?.resolve()
+  }
+
+  /** Stops a member that other machines cannot reach. It leaves gracefully, because it may have written. */
+  #handleLoopbackRejection(remote: string): void {
+    if (this.#isStopping || this.#stopReason !== undefined) return
+    const isAlone = this.callOr(1, (native) => native.liveCount()) === 1
+    // The peer may not have noticed yet that this machine has a new address.
+    if (!isAlone && isLocalAddress(remote)) return
+    const error = loopbackRejection(remote)
+    const isStarting = this.#pendingStartStep !== undefined
+    this.#stopReason = error
+    if (!isStarting) this.components.announcer.report(error)
+    if (isStarting && isAlone) this.stop(error)
+    else void this.leave(undefined)
   }
 
   /** Whether this member is running and no live member has this address. */

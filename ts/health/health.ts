@@ -36,7 +36,6 @@ export type ProblemCode =
   | 'messages-lost'
   | 'work-failing'
   | 'degraded'
-  | 'http-unprotected'
   | 'memory-low'
   | 'overload'
   | 'event-loop-blocked'

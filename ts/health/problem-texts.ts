@@ -166,10 +166,6 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `other members repeatedly fail to answer in time: ${detail}`,
     'Look for a blocked event loop, CPU overload or packet loss. If you have set a `timeoutMs` for this feature, raise or remove it: the default adapts to the network.',
   ],
-  'http-unprotected': ({ detail }) => [
-    `${detail}: any local process can read and change the cluster, and so can remote callers behind a local proxy`,
-    'Set `token` or `authorize`. A proxy cannot always be recognised.',
-  ],
   'memory-low': ({ own, facts }) => [
     `this container has ${formatMegabytes(facts.leftBytes)} of its ${formatMegabytes(facts.limitBytes)} of memory left${own ? ', so new keys are rejected' : ''}; the state uses ${formatMegabytes(facts.storeBytes)}`,
     'Give the containers of all members more memory, or delete keys. A process that exceeds the memory limit of its container is OOM-killed.',

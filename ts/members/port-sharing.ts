@@ -1,6 +1,4 @@
 import { existsSync } from 'node:fs'
-import { isIP } from 'node:net'
-import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import { warnOnce } from '../common/check.js'
 import { codeOf, type HearsayError } from '../common/errors.js'
@@ -8,6 +6,7 @@ import { perProcess } from '../common/per-process.js'
 import { sleep } from '../common/timers.js'
 import type { CheckedOptions } from '../options/check.js'
 import { isManagedWorker } from '../options/workers.js'
+import { isLocalAddress } from './loopback.js'
 import type { Waiters } from './ready.js'
 
 /** Maximum member names that `startNamed` tries after name conflicts, including the configured name. */
@@ -163,12 +162,7 @@ const portOf = (address: string): string => address.slice(address.lastIndexOf(':
 /**
  * Whether a process manager runs several copies of this process, and the address `other` is on this machine.
  */
-function sharesProcessManager(other: string): boolean {
-  if (!isManagedWorker()) return false
-  const host = other.slice(0, other.lastIndexOf(':')).replace(/^\[|\]$/g, '')
-  const addresses = Object.values(networkInterfaces()).flat()
-  return isIP(host) !== 0 && addresses.some((address) => address?.address === host)
-}
+const sharesProcessManager = (other: string): boolean => isManagedWorker() && isLocalAddress(other)
 
 /** Appends a dash and eight random hex digits to a name, truncating the name if necessary. */
 function withRandomSuffix(name: string): string {

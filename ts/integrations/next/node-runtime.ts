@@ -8,13 +8,7 @@ import { findInstallation, manifestOf } from '../../installation.js'
 import { processMember, whenMemberStarted } from '../../lazy-cluster.js'
 import { configuresMember } from '../../options/environment.js'
 
-export {
-  exitIfMisconfigured,
-  fileSystemCache,
-  getCluster,
-  setCluster,
-  sharedTags,
-} from '../../cache/next/static.js'
+export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next/static.js'
 export { isNextBuild } from '../../first-use.js'
 export { importNames } from '../../installation.js'
 
