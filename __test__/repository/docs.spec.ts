@@ -193,7 +193,7 @@ test('one page lists the environment variables that the package reads, and no ot
   used.delete('HEARSAY_VERSION')
   if (code.includes('debuglog(')) used.add('NODE_DEBUG')
   const page = read('docs/reference/environment.md')
-  const listed = new Set(page.match(/(?<=`)(HEARSAY_[A-Z_]+(?=`)|(npm_|__|[A-Z])\w+(?=`(, `\w+`)* \|))/g))
+  const listed = new Set(page.match(/(?<=`)(HEARSAY_[A-Z_]+(?=`)|([a-z]*_|[A-Z])\w+(?=`(, `\w+`)* \|))/g))
   t.deepEqual([...listed].sort(), [...used].sort())
 })
 
