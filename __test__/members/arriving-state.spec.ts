@@ -25,8 +25,8 @@ test('the wait for the state continues only while pages arrive', async (t) => {
 
 test('start waits for a state that takes longer than the default join timeout', async (t) => {
   await using seed = await Cluster.start({ logger: {} })
-  for (let i = 0; i < 2_000; i++) seed.state.set(`users/${i}`, 'x'.repeat(4_000))
-  faults(seed).delay(60)
+  for (let i = 0; i < 4_000; i++) seed.state.set(`users/${i}`, 'x'.repeat(4_000))
+  faults(seed).delay(100)
   let size: number | undefined
   while (size === undefined) {
     const startedAt = performance.now()
@@ -35,5 +35,5 @@ test('start waits for a state that takes longer than the default join timeout', 
     if (member.state.size > 0 && performance.now() - startedAt < 10_000) size = member.state.size
     await member.stop()
   }
-  t.is(size, 2_000)
+  t.is(size, 4_000)
 })
