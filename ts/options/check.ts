@@ -313,8 +313,8 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   profile: 'local' | 'lan' | 'wan'
   codec: Codec
   joinTimeoutMs: number
-  /** Whether `storage.path` started with `~` before it was made absolute. */
-  hasTildePath: boolean
+  /** Whether `start` outlasts `joinTimeoutMs` while the state is arriving, which only the default allows. */
+  waitsForState: boolean
   /** See {@link EXTENDS_LEASES}. */
   extendsLeases: boolean
 }
@@ -344,7 +344,7 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
     seeds: checked.seeds ?? [],
     tags: checked.tags ?? {},
     keys: checked.keys ?? [],
-    hasTildePath: options?.storage?.path.startsWith('~') === true,
+    waitsForState: checked.joinTimeoutMs === undefined,
     extendsLeases: [options ?? {}, globalThis].some((scope) => Reflect.get(scope, EXTENDS_LEASES) === true),
     profile: checked.profile ?? 'lan',
     codec: checked.codec ?? 'json',
@@ -378,7 +378,7 @@ const textOf = (value: unknown): string =>
 /** The checked options in the form that the addon takes. */
 export function nativeOptions(options: CheckedOptions): StartOptions {
   const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, ...others } = options
-  const { codec, logger, signal, hasTildePath, extendsLeases, ...settings } = others
+  const { codec, logger, signal, waitsForState, extendsLeases, ...settings } = others
   if (settings.gossip !== undefined) settings.gossip = engineGossip(settings.gossip)
   // `bytesPerSecondMax`, if set, is also the default limit for messages.
   const messageBytesPerSecondMax = settings.bandwidth?.bytesPerSecondMax
