@@ -12,6 +12,7 @@ import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { commandsOn } from '../support/backups.js'
 import { hearsay, main, start } from '../support/cli.js'
+import { freeAddress } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
 
 staggerTests()
@@ -166,13 +167,13 @@ test('a flag or setting that is given with different values causes a warning', a
   ])
 })
 
-test('stdin may be UTF-16, and text that looks like malformed JSON causes a warning', async (t) => {
+test('stdin may be UTF-16, and text that looks like malformed JSON is rejected', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const set = async (input: string | Buffer, ...flags: string[]) => {
     const { code, stderr } = await start(['kv', 'set', 'k', '-', ...flags], { HEARSAY_HTTP: url }, input)
       .ended
-    return [code, stderr.startsWith('hearsay: warning: '), a.state.get('k')]
+    return [code, stderr.includes('Pass --string'), a.state.get('k')]
   }
   t.deepEqual(await set(Buffer.from('\uFEFF{"on":"é"}\r\n', 'utf16le')), [0, false, { on: 'é' }])
   t.deepEqual(await set(Buffer.from('\uFEFF[1]', 'utf16le').swap16()), [0, false, [1]])
@@ -184,7 +185,7 @@ test('stdin may be UTF-16, and text that looks like malformed JSON causes a warn
     '# on\ntrue',
     '1\0',
   ])
-    t.deepEqual(await set(text), [0, true, text], text)
+    t.deepEqual(await set(text), [2, true, [1]], text)
   t.deepEqual(await set('', '--string'), [0, false, ''])
   t.deepEqual(await set('# Notes\n[ ] one'), [0, false, '# Notes\n[ ] one'])
 })
@@ -201,13 +202,14 @@ test('a keys file may have trailing comments, and an error names the line withou
   t.throws(() => readKeys(file), { code: 'ERR_HEARSAY_OPTION', message })
 })
 
-test('JSON wrapped in single quotes, as cmd.exe passes it, causes a warning', async (t) => {
+test('JSON wrapped in single quotes, as cmd.exe passes it, is rejected', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
   const stderrOf = async (...args: string[]) =>
     (await hearsay(['kv', 'set', 'k', ...args, '--http', url])).stderr
   for (const typed of ["'{on:true}'", `'{"on":true}'`, "'42'"])
-    t.regex(await stderrOf(typed), /warning: .*cmd\.exe/)
+    t.regex(await stderrOf(typed), /cmd\.exe.*--string/)
+  t.false(a.state.has('k'))
   t.is(await stderrOf("'quoted words'"), '')
   t.is(await stderrOf("'{on:true}'", '--string'), '')
 })
@@ -226,17 +228,17 @@ test('help states the unit of every duration', async (t) => {
     )
 })
 
-test('a misspelled JSON literal stays text, with a warning', async (t) => {
+test('a misspelled JSON literal is rejected, unless it is meant as text', async (t) => {
   await using a = await Cluster.start()
   const run = await commandsOn(a)
-  for (const text of ['False', 'None']) {
-    t.regex((await run(['kv', 'set', 'flag', text])).stderr, /warning: .* is truthy.*--string/)
-    t.is(a.state.get('flag'), text)
-  }
+  for (const command of ['kv set flag False', 'kv default flag None', 'event flag TRUE'])
+    t.regex((await run(command.split(' '))).stderr, /^hearsay: the value .* is truthy.*--string/)
+  t.false(a.state.has('flag'))
+  t.like(await run(['kv', 'set', 'compression', 'none']), { code: 0, stderr: '' })
   t.like(await run(['kv', 'set', 'flag', 'False', '--string']), { code: 0, stderr: '' })
 })
 
-test('a prefix that looks like a pattern gets a hint, and an empty --prefix a warning', async (t) => {
+test('a prefix that looks like a pattern gets a hint, and an empty --prefix is rejected', async (t) => {
   await using a = await Cluster.start()
   const run = await commandsOn(a)
   a.state.set('flags/beta', true)
@@ -252,12 +254,42 @@ test('a prefix that looks like a pattern gets a hint, and an empty --prefix a wa
   t.like(await run(['kv', 'list', 'stars/*']), { stdout: 'stars/*\n', stderr: '' })
 
   a.state.set('flags/beta', false)
-  const restored = await run(['restore', '-', '--prefix', '', '--overwrite'], backup)
-  t.regex(restored.stderr, /warning: --prefix is empty/)
+  const restored = await run(['restore', '-', '--prefix', 'stars/', '--prefix', '', '--overwrite'], backup)
+  t.is(restored.code, 2)
+  t.regex(restored.stderr, /--prefix is empty.*Omit it/)
+  t.false(a.state.get('flags/beta'))
+  t.is((await run(['restore', '-', '--overwrite'], backup)).code, 0)
   t.true(a.state.get('flags/beta'))
 
   const { url } = await a.listen({ port: 0 })
   const watching = start(['kv', 'watch', 'flags/*'], { HEARSAY_HTTP: url })
   await a.stop()
   t.regex((await watching.ended).stderr, hint)
+})
+
+test('a value that is nested too deeply is named as such, with its line in an import', async (t) => {
+  await using a = await Cluster.start()
+  const run = await commandsOn(a)
+  const nested = (depth: number) => '['.repeat(depth) + ']'.repeat(depth)
+  const file = (depth: number) => `{"key":"a","value":1}\n{"key":"b","value":${nested(depth)}}\n`
+  // Some versions of Node.js can encode any depth. This one also exceeds the size of a value.
+  t.regex((await run(['kv', 'import', '-'], file(600_000))).stderr, /^hearsay: line 2: .*Nothing was written/)
+  t.regex((await run(['kv', 'set', 'b', '-'], nested(600_000))).stderr, /nested too deeply|valueBytesMax/)
+  t.is(a.state.size, 0)
+  t.like(await run(['kv', 'import', '-'], file(100)), { code: 0, stdout: 'imported 2 keys\n' })
+})
+
+test('a member that is not ready is exported only with --force', async (t) => {
+  await using a = await Cluster.start({
+    bootstrapExpect: 2,
+    seeds: [await freeAddress()],
+    joinTimeoutMs: 100,
+    logger: {},
+  })
+  const run = await commandsOn(a)
+  a.state.set('k', 1)
+  const refused = await run(['kv', 'export'])
+  t.like(refused, { code: 1, stdout: '' })
+  t.regex(refused.stderr, /not ready.*--force/)
+  t.like(await run(['kv', 'export', '--force']), { code: 0, stdout: '{"key":"k","value":1}\n' })
 })

@@ -166,14 +166,19 @@ test('a tag filter named like a property of Object is applied', async (t) => {
   }
 })
 
-test('a number that loses precision causes a warning, but digits in a string do not', async (t) => {
+test('a number that would lose precision is rejected, but digits in a string are not', async (t) => {
   await using a = await Cluster.start()
   const { port } = await a.listen({ port: 0 })
   const put = (value: string) => ask(port, '/v1/state/k', { method: 'PUT', body: `{"value":${value}}` })
-  const warning = 'the number 1234567890123456789 was read as 1234567890123456800; send it as a string'
-  t.like(await put('{"a":"\\\\","id":1234567890123456789}'), { status: 200, json: { warning } })
+  const message = 'the number 1234567890123456789 would be read as 1234567890123456800: send it as a string'
+  t.like(await put('{"a":"\\\\","id":1234567890123456789}'), { status: 400, json: { error: { message } } })
+  t.is((await put('1e999')).status, 400)
+  const body = '{"value":1234567890123456789}'
+  for (const path of ['/v1/broadcast/t', '/v1/query/t'])
+    t.is((await ask(port, path, { method: 'POST', body })).status, 400, path)
+  t.is(a.state.size, 0)
   for (const exact of ['"\\"1234567890123456789"', '9007199254740992', '0.12345678901234567890'])
-    t.like(await put(exact), { status: 200, json: { warning: undefined } })
+    t.is((await put(exact)).status, 200, exact)
 })
 
 test('later pages of a listing do not count all keys again', async (t) => {

@@ -361,6 +361,18 @@ test('requestHandler() accepts raw bodies and bodies parsed by Express or Fastif
   t.is(a.state.get('k'), '/cluster')
   t.regex((await ask(fast, '/cluster/')).text, /<title>hearsay/)
   t.is((await ask(fast, '/cluster/v1/state/k')).json.value, '/cluster')
+  for (const [at, path] of [
+    [port, '/json'],
+    [port, '/bytes'],
+    [fast, '/cluster'],
+  ] as const) {
+    const headers = { 'content-type': 'application/json' }
+    const putId = (id: string) =>
+      ask(at, `${path}/v1/state/id`, { method: 'PUT', headers, body: `{"value":[{"id":${id}}]}` })
+    t.is((await putId('9007199254740991')).status, 200, path)
+    t.is((await putId('-1234567890123456789')).status, 400, path)
+    t.deepEqual(a.state.get('id'), [{ id: Number.MAX_SAFE_INTEGER }])
+  }
   await wrapped.close()
   server.close()
   server.closeAllConnections()

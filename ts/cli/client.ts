@@ -1,5 +1,5 @@
-import { messageOf } from '../common/errors.js'
-import { UsageError } from './args.js'
+import { attempt, messageOf } from '../common/errors.js'
+import { CommandFailed, UsageError } from './args.js'
 
 /** One server-sent event. */
 export interface StreamedEvent {
@@ -111,6 +111,8 @@ export class Client {
       throw new UsageError('HEARSAY_TOKEN and HEARSAY_READ_TOKEN must be one line of ASCII')
     const url = new URL(path, this.#base)
     for (const [name, value] of options.query ?? []) url.searchParams.append(name, value)
+    const body = options.body === undefined ? null : attempt(() => JSON.stringify(options.body))
+    if (body === undefined) throw new CommandFailed('the value is nested too deeply')
     let response: Response
     const signal = options.signal ?? this.#signal()
     const answered = new AbortController()
@@ -127,7 +129,7 @@ export class Client {
           ...(this.#token === undefined ? {} : { authorization: `Bearer ${this.#token}` }),
           ...(options.body === undefined ? {} : { 'content-type': 'application/json' }),
         },
-        ...(options.body === undefined ? {} : { body: JSON.stringify(options.body) }),
+        body,
         signal: AbortSignal.any([signal, silent.signal]),
       })
     } catch (error) {

@@ -46,30 +46,23 @@ export function readStdin(): string {
   return text.replace(/\r?\n$/, '')
 }
 
-/**
- * Warns if a value that will be stored as text looks like a mistake, such as empty input or wrongly quoted
- * JSON.
- */
-export function warnOfSuspiciousText(text: string, isStdin: boolean): void {
-  const silence = 'Pass --string if that is intended.'
-  if (isStdin && text.trim() === '')
-    warn(`stdin is empty, so the value is the text ${JSON.stringify(text)}. ${silence}`)
-  else if (/^\s*(?:true|false|null|none|nil|undefined)\s*$/i.test(text))
-    warn(
-      `the value is the text ${JSON.stringify(text.trim())}, which is truthy. JSON has true, false and null, in lower case. ${silence}`,
-    )
-  else if (text.includes('\0'))
-    warn(
-      `the value has NUL characters, like UTF-16 without a byte order mark, and is taken as text. ${silence}`,
-    )
-  else if (isQuotedJson(text))
-    warn(
-      `the value is taken as text, because it is inside single quotes. cmd.exe does not remove them: write "{\\"on\\":true}" there. ${silence}`,
-    )
-  else if (containsWrappedJson(text))
-    warn(
-      `the value is taken as text, because its JSON has a comment, a fence or other text around it. ${silence}`,
-    )
+/** Returns why text that is not JSON looks like a mistake, such as empty input or wrongly quoted JSON. */
+function describeSuspiciousText(text: string, isStdin: boolean): string | undefined {
+  if (isStdin && text.trim() === '') return 'stdin is empty'
+  // In lower case, `none` is an ordinary word and not a literal of another language.
+  if (/^\s*(?:true|false|null|none|nil|undefined)\s*$/i.test(text) && text.trim() !== 'none')
+    return `the value would be the text ${JSON.stringify(text.trim())}, which is truthy. JSON has true, false and null, in lower case`
+  if (text.includes('\0')) return 'the value has NUL characters, like UTF-16 without a byte order mark'
+  if (isQuotedJson(text))
+    return 'the value is JSON inside single quotes. cmd.exe does not remove them: write "{\\"on\\":true}" there'
+  if (containsWrappedJson(text)) return 'the value is JSON with a comment, a fence or other text around it'
+  return undefined
+}
+
+/** Throws a `UsageError` if a value that would be taken as text looks like a mistake. */
+export function rejectSuspiciousText(text: string, isStdin: boolean): void {
+  const reason = describeSuspiciousText(text, isStdin)
+  if (reason !== undefined) throw new UsageError(`${reason}. Pass --string to use this text as it is`)
 }
 
 /** Warns if a key prefix looks like a pattern, such as `flags/*`. */

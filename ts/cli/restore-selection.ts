@@ -1,7 +1,7 @@
 import { COUNTERS_NAMESPACE_PREFIX } from '../common/counter-layout.js'
 import { plain } from '../common/plain.js'
 import type { BackupEntry } from '../operation/http/backup-format.js'
-import { type Args, CommandFailed } from './args.js'
+import { type Args, CommandFailed, UsageError } from './args.js'
 import { warnOfPattern } from './input.js'
 
 /** Maximum number of a backup's namespaces that an error lists. */
@@ -39,6 +39,8 @@ export class Selection {
     const counters = args.texts('counters').map((name) => COUNTERS_NAMESPACE_PREFIX + name)
     const namespaces = [...args.texts('namespace'), ...counters]
     this.#prefixes = args.texts('prefix')
+    if (this.#prefixes.includes(''))
+      throw new UsageError('--prefix is empty, as from an unset variable. Omit it to restore every key')
     this.isEverything = namespaces.length + this.#prefixes.length === 0
     this.#namespaces = new Set<string | undefined>(namespaces.length === 0 ? [undefined] : namespaces)
     this.#unmatchedPrefixes = new Set(this.#prefixes)

@@ -40,8 +40,6 @@ class Restore {
     const { args, colour, output } = this.#context
     const backup = await readHeader(this.#source())
     this.#showHeader(backup)
-    if (args.texts('prefix').includes(''))
-      this.#warn('--prefix is empty, as from an unset variable, so it selects every key')
     const target = await this.#request([], { dryRun: true })
     const { stored, cluster, free } = target
     if (free === undefined)

@@ -5,7 +5,7 @@ import { CommandFailed, parseDuration, UsageError } from './args.js'
 import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { stdout } from './data-file.js'
-import { isBrokenJson, readStdin, warnOfPattern, warnOfSuspiciousText } from './input.js'
+import { isBrokenJson, readStdin, rejectSuspiciousText, warnOfPattern } from './input.js'
 import { type Entry, fetchEntryPages, formatValue, NAMESPACE_OPTION, statePath } from './listing.js'
 import { paint, show } from './text.js'
 
@@ -22,7 +22,7 @@ export function readValue(text: string, args: Context['args']): unknown {
     value = JSON.parse(read)
   } catch {
     if (!isBrokenJson(read)) {
-      warnOfSuspiciousText(read, text === '-')
+      rejectSuspiciousText(read, text === '-')
       return read
     }
     throw new UsageError(

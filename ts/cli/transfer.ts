@@ -6,7 +6,6 @@ import { findInexactNumber } from '../operation/http/numbers.js'
 import { CommandFailed, didYouMean } from './args.js'
 import type { Command } from './command.js'
 import { withInputFile, withOutputFile } from './data-file.js'
-import { warn } from './input.js'
 import { type Entry, fetchEntryPages, NAMESPACE_OPTION, statePath } from './listing.js'
 import { formatKeyCount, withProgress } from './progress.js'
 import { type JsonRecord, lineError, readRecords } from './records.js'
@@ -29,13 +28,17 @@ const exportKeys: Command = {
   details: 'Ephemeral values are skipped. For a point-in-time copy of all namespaces, use hearsay backup.',
   options: {
     output: { short: 'o', value: 'FILE', help: 'file to write; default: stdout' },
+    force: { help: 'export even if the member is not ready' },
     ...NAMESPACE_OPTION,
   },
   arguments: [0, 1],
   async run(context) {
     const { client, args, words, json, output } = context
     const { ready } = await client.request<{ ready: boolean }>('v1/health')
-    if (!ready) warn('the member is not ready, so the export may lack keys; see hearsay health')
+    if (!ready && !args.flag('force')) {
+      const remedy = 'See hearsay health, or pass --force to export the keys that it has.'
+      throw new CommandFailed(`the member is not ready, so the export may lack keys. ${remedy}`)
+    }
     const [path, prefix] = [args.text('output') ?? '-', words[0] ?? '']
     const counts = { keys: 0, ephemeral: 0 }
     await withOutputFile(path, (write) =>
@@ -77,6 +80,8 @@ function parseIsoTime(text: unknown): number {
 /** Validates one line of an import file, and converts its expiry time to the TTL that the HTTP API takes. */
 function parseImportRecord({ line, text, fields }: JsonRecord): UploadEntry {
   if (fields.format === BACKUP_FORMAT) throw lineError(line, 'this file is a backup: use hearsay restore')
+  if (attempt(() => JSON.stringify(fields)) === undefined)
+    throw lineError(line, 'the value is nested too deeply')
   const unknown = Object.keys(fields).find((name) => !IMPORT_FIELDS.includes(name))
   if (unknown !== undefined) {
     const hint = didYouMean(unknown.slice(0, 64), IMPORT_FIELDS) || `; known: ${IMPORT_FIELDS.join(', ')}`

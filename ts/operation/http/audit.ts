@@ -78,13 +78,6 @@ export class AuditLog {
     this.#log?.advise({ type: typeof result }, 'authorize did not return a boolean', remedy)
   }
 
-  /** Logs that a number in a request's JSON body lost precision when it was parsed. */
-  rounded(target: string): void {
-    this.#warnThrottled('a number in an HTTP request was rounded', {
-      target: target.slice(0, LOGGED_TEXT_LENGTH_MAX),
-    })
-  }
-
   #warnThrottled(message: string, fields: object): void {
     const now = performance.now()
     const { nextAt, count } = this.#throttleByMessage.get(message) ?? { nextAt: now, count: 0 }

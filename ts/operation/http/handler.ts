@@ -8,7 +8,7 @@ import { EventFeed } from './feed.js'
 import { HttpError, type JsonBody, type MountedRequest, readJson, sendError, sendJson } from './reply.js'
 import { routes, stateRoutes } from './routes.js'
 import { exposedState } from './state.js'
-import { rejectUnknownNames } from './values.js'
+import { rejectInexactNumbers, rejectLargeNumbers, rejectUnknownNames } from './values.js'
 
 /** Options of `cluster.requestHandler`. */
 export interface HandlerOptions extends AccessOptions {
@@ -190,16 +190,15 @@ export class HttpHandler {
     const named = route.at.endsWith('/') ? ['name'] : []
     if (route.query !== 'any') this.#checkQueryParameters(request, query, [...(route.query ?? []), ...named])
     const rest = percentDecode(path.slice(route.at.length), 'path') || (query.get('name') ?? '')
-    const { body, rounded }: JsonBody =
+    const { body, text }: JsonBody =
       method === 'GET' || method === 'DELETE'
-        ? { body: {} }
+        ? { body: {}, text: '' }
         : await readJson(request, valueBytesMaxOf(this.#cluster))
     rejectUnknownNames(Object.keys(body), route.body ?? [], 'field')
+    if (text !== undefined) rejectInexactNumbers(text)
+    // A backup has its values in base64, and must be restorable with a counter of any size.
+    else if (!route.isBackup) rejectLargeNumbers(body)
     const call = { cluster, state, namespace, feed: this.#feed, request, response, query, rest, body }
-    if (rounded !== undefined) {
-      this.#audit.rounded(rest)
-      response.setHeader('hearsay-warning', roundingWarning(rounded))
-    }
     const run = (): unknown => route.answer(call)
     const facts = {
       route: route.at,
@@ -208,10 +207,6 @@ export class HttpHandler {
       ...route.logged?.(call),
     }
     const answer = await (isMutatingRequest(request) ? this.#audit.change(request, rest, facts, run) : run())
-    if (answer === undefined) return
-    sendJson(response, 200, rounded === undefined ? answer : { ...answer, warning: roundingWarning(rounded) })
+    if (answer !== undefined) sendJson(response, 200, answer)
   }
 }
-
-const roundingWarning = (digits: string): string =>
-  `the number ${digits.slice(0, 64)} was read as ${Number(digits)}; send it as a string`

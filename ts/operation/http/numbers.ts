@@ -20,6 +20,19 @@ export function findInexactNumber(json: string): string | undefined {
   return undefined
 }
 
+/** Returns a number in parsed JSON whose magnitude is 2^53 or more, if there is one. */
+export function findLargeNumber(parsed: object): number | undefined {
+  // Recursion would overflow the stack on deeply nested values.
+  const pending = [parsed]
+  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
+    for (const value of Object.values(next)) {
+      if (typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER) return value
+      if (typeof value === 'object' && value !== null) pending.push(value)
+    }
+  }
+  return undefined
+}
+
 function isInexact(digits: string): boolean {
   const value = Number(digits)
   if (!Number.isFinite(value)) return true

@@ -3,7 +3,6 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { codeOf, messageOf } from '../../common/errors.js'
 import { clearInterval, setInterval, setTimeout } from '../../common/timers.js'
 import { bodyBytesMax, bodyTooLargeError, hasTooManyElements } from './body-limit.js'
-import { findInexactNumber } from './numbers.js'
 
 /** Maximum bytes of a request body: enough for the largest `limits.valueBytesMax`, in JSON as base64. */
 const BODY_BYTES_MAX = 24 << 20
@@ -101,11 +100,8 @@ export interface MountedRequest extends IncomingMessage {
 export interface JsonBody {
   /** Empty if the request has no body. */
   readonly body: Record<string, unknown>
-  /**
-   * The first number in the body that lost precision in `JSON.parse`. Undefined if none did, or if the
-   * application parsed the body.
-   */
-  readonly rounded?: string | undefined
+  /** The JSON text. Undefined if the application has parsed the body. */
+  readonly text: string | undefined
 }
 
 /** Reads the body of a request. Throws an {@link HttpError} unless it is empty or a JSON object. */
@@ -116,8 +112,7 @@ export async function readJson(request: MountedRequest, valueBytesMax: number): 
   const text = Buffer.isBuffer(received) ? decodeUtf8Body(received, request) : received
   const body = typeof text === 'string' ? parseJsonBody(text) : text
   if (typeof body === 'object' && body !== null && !Array.isArray(body)) {
-    const rounded = typeof text === 'string' ? findInexactNumber(text) : undefined
-    return { body: body as Record<string, unknown>, rounded }
+    return { body: body as Record<string, unknown>, text: typeof text === 'string' ? text : undefined }
   }
   const message =
     body === undefined

@@ -1,3 +1,4 @@
+import { findInexactNumber, findLargeNumber } from './numbers.js'
 import { HttpError } from './reply.js'
 
 /** A value in a JSON response. Binary values are sent as `base64`. */
@@ -80,6 +81,22 @@ export function rejectUnknownNames(names: Iterable<string>, known: readonly stri
     const hint = known.length === 0 ? '' : `; known: ${known.join(', ')}`
     throw new HttpError(400, `unknown ${what} ${JSON.stringify(name)}${hint}`)
   }
+}
+
+/** Throws if parsing has changed a number of this JSON text. */
+export function rejectInexactNumbers(json: string): void {
+  const digits = findInexactNumber(json)
+  if (digits === undefined) return
+  const text = `the number ${digits.slice(0, 64)} would be read as ${Number(digits)}`
+  throw new HttpError(400, `${text}: send it as a string`)
+}
+
+/** Throws if a body that the application has parsed contains a number that its parser may have rounded. */
+export function rejectLargeNumbers(body: object): void {
+  const number = findLargeNumber(body)
+  if (number === undefined) return
+  const text = `the number ${number} is beyond 2^53, so the application's body parser may have rounded it`
+  throw new HttpError(400, `${text}: send it as a string`)
 }
 
 /** Tags from the query string, in which each is written `tag=key=value`. */
