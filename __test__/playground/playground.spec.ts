@@ -1,4 +1,6 @@
 // The playground's server and measurements. `system/playground.spec.ts` tests its page.
+import { connect } from 'node:net'
+import { text } from 'node:stream/consumers'
 import test, { type ExecutionContext } from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import type { Cluster } from '../../ts/index.js'
@@ -59,6 +61,9 @@ test.serial('only its own page on this machine can read or control the playgroun
   }
   t.regex(await post(kill, { origin, 'content-type': 'text/plain' }), /^415 /)
   t.is((await ask(port, '/actions')).status, 404)
+  const proxied = connect(port, '127.0.0.1')
+  proxied.write('GET / HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n')
+  t.regex(await text(proxied), /^HTTP\/1.1 403 /)
   t.is(playground.experiment.fleet.running.length, 1)
   const linked = await ask(port, '/', { headers: { 'sec-fetch-site': 'cross-site' } })
   t.regex(String(linked.headers['content-security-policy']), /default-src 'none'.*frame-ancestors 'none'/)
@@ -192,6 +197,28 @@ test.serial('undisturbed writes are kept for each style', async (t) => {
   t.like(playground.view.cluster.members[0], { condition: 'running', hasWrite: true })
 })
 
+test.serial('a write that reached all members is kept if the user moves on while it is hot', async (t) => {
+  const { playground } = await serve(t, 2)
+  const settings = { ...FAST, style: 'push', flush: true, hotRounds: 32, intervalMs: 2_000 } as const
+  await playground.act({ type: 'configure', settings })
+  const moves: Action[] = [
+    { ...WRITE, key: 'next' },
+    { type: 'silence', member: 'm2' },
+  ]
+  await playground.act(WRITE)
+  for (const move of moves) {
+    await until(() => playground.experiment.spread?.hasReachedAll)
+    await playground.act(move)
+  }
+  const kept = playground.view.gossip.byStyle
+  t.like(kept, [{ durationsMs: { length: 2 }, isFinished: false }])
+  // Neither the copies after the fault count, nor a write that has not reached all members.
+  await until(() => playground.view.gossip.latest?.flights.some(({ isLost }) => isLost))
+  await playground.act(WRITE)
+  await playground.act({ type: 'configure', settings: { style: 'pull' } })
+  t.deepEqual(playground.view.gossip.byStyle, kept)
+})
+
 test.serial('a delete is recorded, and copies for a silenced member are lost', async (t) => {
   const { playground } = await serve(t, 2)
   const settings = { style: 'push', flush: true, intervalMs: 50, delayMs: 0, settleMs: 1_000 } as const
@@ -210,6 +237,8 @@ test.serial('a delete is recorded, and copies for a silenced member are lost', a
   t.like(spread?.view.receipts, [{ member: 'm1' }, { member: 'm2', from: 'm1', way: 'repaired' }])
   // So few keys are listed without a walk.
   t.like(playground.view.walk, { nodes: { length: 1 }, keys: [{ key: 'a', to: 'm2' }] })
+  await until(() => playground.view.walk?.equalRoot)
+  t.is(playground.view.walk?.equalRoot, playground.experiment.fleet.node('m2').cluster.root())
 })
 
 test.serial('the tap is off outside the playground, and reveals no value', async (t) => {
@@ -286,7 +315,7 @@ test.serial('the bytes of a write are divided at its last arrival', async (t) =>
   const { playground } = await serve(t, 3)
   await playground.act({ type: 'configure', settings: { ...FAST, style: 'push', fanout: 2, hotRounds: 10 } })
   await playground.act({ ...WRITE, value: 'é'.repeat(100) })
-  await until(() => playground.view.gossip.byStyle.length > 0)
+  await until(() => playground.view.gossip.byStyle[0]?.isFinished)
   const { latest, byStyle } = playground.view.gossip
   const { flights = [], receipts = [], bytes = 0 } = latest ?? {}
   const late = flights.filter(({ sentMs }) => receipts.every(({ atMs }) => atMs < sentMs))

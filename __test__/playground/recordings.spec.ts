@@ -123,6 +123,11 @@ test('a walk has the nodes that were compared, and the newer version of each key
   t.is(nodes.length, 33)
   t.deepEqual(keys, [{ key: 'color', level: 2, index: 0x3a, to: 'b', step: 9 }])
   t.is(bytes, 90)
+
+  for (const rootOf of [(member: string) => member, () => undefined]) walks.sampleRoots(rootOf)
+  t.is(walks.view?.equalRoot, undefined, 'the roots differ, or the members have stopped')
+  for (const root of ['repaired', 'after a later write']) walks.sampleRoots(() => root)
+  t.is(walks.view?.equalRoot, 'repaired')
 })
 
 /** Follows repairs of one key, given as packets such as `ab want 2`, which requests its version 2. */

@@ -19,6 +19,8 @@ const root = fileURLToPath(new URL('../..', import.meta.url))
 const test = hasBrowser ? ava : ava.skip
 const serial = hasBrowser ? ava.serial : ava.skip
 
+const pictures = process.env.HEARSAY_PICTURES
+
 let browser: Browser | undefined
 ava.before(async () => {
   if (hasBrowser) browser = await launchBrowser()
@@ -153,6 +155,7 @@ serial('the drawn messages of each gossip style are those that the members count
       const { bytesUntilAll = 0 } = playground.view.gossip.latest ?? {}
       const row = page.locator('.costs tr', { hasText: /^pull/ })
       const costs = (await row.locator('td').allTextContents()).map(numberIn)
+      if (pictures) await page.screenshot({ path: `${pictures}/playground-costs.png`, fullPage: true })
       t.deepEqual(costs, [style.length, copies, bytesUntilAll, (bytes as number) - bytesUntilAll])
     }
     t.true((bytes as number) <= sum(counted(({ traffic }) => traffic.bytesSent)), style)
@@ -223,6 +226,50 @@ serial('after a short split, the tab Merkle says why it has no repair to show', 
   await page.locator('#trees').getByText('Gossip delivered the writes').waitFor()
   await until(() => playground.view.gossip.latest?.receipts.length === 2)
   t.like(playground.view.gossip.latest?.receipts, [{ member: 'm1' }, { member: 'm2', way: 'pushed' }])
+})
+
+serial('a double click acts once and shows no error, but adds two members', async (t) => {
+  const { page, playground, errors } = await open(t, 3, PHONE)
+  const sent: string[] = []
+  page.on('request', (request) => void sent.push(request.postDataJSON()?.type))
+  await page.locator('[data-member=m3]').waitFor()
+  for (const name of ['Add', 'Write', 'Delete', 'Split', 'Silence', 'Kill'])
+    await page.getByRole('button', { name, exact: true }).dblclick()
+  await page.getByRole('button', { name: /^m1: killed/ }).waitFor()
+  t.deepEqual(
+    sent.filter((type) => type && type !== 'take-over'),
+    ['add', 'add', 'write', 'delete', 'split', 'silence', 'kill'],
+  )
+  t.is(playground.view.cluster.members.length, 5)
+  t.false(await page.locator('#error').isVisible())
+  t.deepEqual(errors, [])
+})
+
+serial('the form drops a value that the cluster skipped, and keeps one that is being typed', async (t) => {
+  const { page, playground } = await open(t, 1, { reducedMotion: 'reduce' })
+  // A slow action makes the next ones wait.
+  let release = (): void => {}
+  playground.experiment.fill = () => new Promise<void>((resolve) => (release = resolve))
+  const slow = playground.act({ type: 'fill' })
+  const act = playground.act.bind(playground)
+  let waiting = 0
+  playground.act = (action) => {
+    if (action.type === 'configure') waiting++
+    return act(action)
+  }
+  const [fanout, loss] = [page.getByLabel('Fanout'), page.locator('[name=lossPercent]')]
+  await until(async () => (await fanout.inputValue()) === '3')
+  for (const field of [fanout, loss]) {
+    await field.fill('5')
+    await field.press('Enter')
+  }
+  await until(() => waiting === 2)
+  await loss.fill('7')
+  const reset = playground.act({ type: 'reset' })
+  release()
+  await Promise.all([slow, reset])
+  await until(async () => (await fanout.inputValue()) === '3')
+  t.is(await loss.inputValue(), '7')
 })
 
 serial('the page reports the packets that the tap had no room for', async (t) => {
@@ -322,8 +369,12 @@ test('the page writes a key, silences a member until it is dead, and splits and 
   t.is(await page.locator('.node[data-level="1"]').count(), 32)
   t.is(await page.getByText('Gossip delivered the writes').count(), 0)
   t.true((await page.locator('.node.is-differs').count()) <= 2 * (1 + 2 + 2))
+  await page.locator('#trees').getByText('both roots are equal').waitFor()
+  t.is(await page.locator('.node.is-repaired[data-level="0"]').count(), 2)
+  if (pictures) await page.screenshot({ path: `${pictures}/playground-roots.png` })
   await page.locator('#walk button').first().press('Enter')
   await until(async () => (await page.locator('.node.is-open').count()) === 16, { everyMs: 200 })
+  t.is(await page.locator('.node.is-differs[data-level="0"]').count(), 2)
 
   await page.getByRole('tab', { name: 'Merkle' }).press('ArrowLeft')
   await page.getByText('equal roots after').waitFor()

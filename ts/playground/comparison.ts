@@ -14,21 +14,23 @@ export class StyleComparison {
       const spreads = this.#spreads.get(style) ?? []
       const latest = spreads.at(-1)
       if (latest === undefined) return []
-      const { settings, members, value, bytes, bytesUntilAll, copies, receipts } = latest
+      const { settings, members, value, bytes, bytesUntilAll, copies, receipts, isFinished } = latest
       const durationsMs = spreads.map((spread) => spread.receipts.at(-1)?.atMs ?? 0)
-      const costs = { valueBytes: bytesOf(value), bytes, bytesUntilAll, copies }
+      const costs = { valueBytes: bytesOf(value), bytes, bytesUntilAll, copies, isFinished }
       return { settings, members, durationsMs, arrivalsMs: receipts.map(({ atMs }) => atMs), ...costs }
     })
   }
 
-  /** Keeps a finished write, unless anti-entropy had to deliver it. Adding it again has no effect. */
-  add(spread: Spread): void {
-    const { settings, members, receipts } = spread
+  /**
+   * Keeps the current figures of a write that has reached all members, unless anti-entropy had to deliver it. A
+   * later call for the same write replaces them.
+   */
+  record(spread: Spread): void {
+    const { id, settings, members, receipts } = spread
     const earlier = this.#spreads.get(settings.style) ?? []
-    if (earlier.includes(spread) || receipts.some(({ way }) => way === 'repaired')) return
-    const alike = earlier.filter(
-      (one) => one.members === members && isDeepStrictEqual(one.settings, settings),
-    )
-    this.#spreads.set(settings.style, [...alike, spread].slice(-WRITES_MAX))
+    const others = earlier.filter((one) => one.id !== id)
+    if (receipts.some(({ way }) => way === 'repaired')) return void this.#spreads.set(settings.style, others)
+    const alike = others.filter((one) => one.members === members && isDeepStrictEqual(one.settings, settings))
+    this.#spreads.set(settings.style, [...alike, { ...spread }].slice(-WRITES_MAX))
   }
 }

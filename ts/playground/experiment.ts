@@ -108,15 +108,16 @@ export class Experiment {
   }
 
   /**
-   * Drains the taps, and samples phi and the latest write. That write enters the comparison once it has finished.
-   * Call it before each write or fault too.
+   * Drains the taps, and samples phi and the latest write. That write enters the comparison once all members
+   * have it. Call it before each write or fault too.
    */
   poll(): void {
     const at = monotonicEpochMs()
     this.#dispatchPackets(at)
     this.heartbeats.sample(this.fleet, at)
     this.#spread?.sample(at)
-    if (this.#isComparable && this.#spread?.view.isFinished) this.comparison.add(this.#spread.view)
+    if (this.#isComparable && this.#spread?.hasReachedAll) this.comparison.record(this.#spread.view)
+    this.walks.sampleRoots((name) => attempt(() => this.fleet.node(name).cluster.root()))
   }
 
   #dispatchPackets(at: number): void {

@@ -220,6 +220,8 @@ export interface StyleResult {
   bytes: number
   bytesUntilAll: number
   copies: number
+  /** If not, `bytes` and `copies` are lower bounds: the write is still gossiped, or an action has interrupted it. */
+  isFinished: boolean
 }
 
 /** The children of a node in the Merkle tree. */
@@ -263,6 +265,8 @@ export interface Walk {
   /** Each key that was sent, with the deepest compared node above it, and the member that got its newer version. */
   keys: { key: string; level: number; index: number; to: string; step: number }[]
   bytes: number
+  /** The Merkle root that both members had afterwards. Absent while their roots differ. */
+  equalRoot?: string
 }
 
 /** A change of one member: what the user did, a peer's first sight of a failure, or a recovery in all views. */

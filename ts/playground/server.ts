@@ -55,7 +55,7 @@ class Feed {
 /** Rejects requests that come through a proxy, by DNS rebinding, or from a page of another origin. */
 function checkCaller(request: IncomingMessage, isPage: boolean): void {
   const host = (request.headers.host ?? '').replace(/:\d*$/, '')
-  if (!isLoopbackHost(host) || findProxyHeader(request) !== undefined)
+  if (!isLoopbackHost(host) || findProxyHeader(request) !== undefined || request.httpVersion === '1.0')
     throw new HttpError(403, 'the playground serves only this machine: open it as localhost, without a proxy')
   // Any site may link to the page, which contains no data.
   if (!isPage && isCrossOrigin(request)) throw new HttpError(403, 'sent by a page of another origin')

@@ -32,6 +32,14 @@ export class WalkTracker {
     this.awaitNext()
   }
 
+  /** Notes when the members of the shown session first have equal roots. A stopped member has no root. */
+  sampleRoots(rootOf: (member: string) => string | undefined): void {
+    const { view } = this
+    if (view === null || view.equalRoot !== undefined) return
+    const root = rootOf(view.requester)
+    if (root !== undefined && root === rootOf(view.responder)) view.equalRoot = root
+  }
+
   observe({ type, packet }: PacketEvent): void {
     if (!packet.isRepair) return
     if (type === 'due') {

@@ -53,15 +53,16 @@ export function drawComparison(results: readonly StyleResult[]): Child[] {
     published(result),
   ])
   const costs = results.map((result) => {
-    const { valueBytes, copies, bytes, bytesUntilAll } = result
+    const { valueBytes, copies, bytes, bytesUntilAll, isFinished } = result
+    const bound = isFinished ? '' : '≥ '
     const name = swatch(result, `${exactBytes(valueBytes)} value`)
-    return [name, String(copies), exactBytes(bytesUntilAll), exactBytes(bytes - bytesUntilAll)]
+    return [name, bound + copies, exactBytes(bytesUntilAll), bound + exactBytes(bytes - bytesUntilAll)]
   })
   return [
     table('numbers comparison', ['Style', 'Rounds', 'Published'], rounds),
     table('numbers comparison costs', ['Last write', 'Copies', 'Until all have it', 'Afterwards'], costs),
     note(
-      'A write can be two rounds off by chance, so write again for a mean. The formulas omit a constant of up to about one round. With a tiny value, polls cost more than redundant copies. The buttons above also set the fanout, the delay and the time until a repair.',
+      'A write counts once all members have it, and ≥ means that its gossip had not stopped yet. By chance, push and pull can be about five rounds off, and push-pull two, so write again for a mean. The formulas omit a constant of up to about one round. With a tiny value, polls cost more than redundant copies. The buttons above also set the fanout, the delay and the time until a repair.',
     ),
   ]
 }

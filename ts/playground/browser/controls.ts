@@ -1,7 +1,7 @@
 // The buttons that act on the cluster and on the selected member.
 import type { Action, MemberAction, View } from '../model.js'
 import { send } from './api.js'
-import { byId, onPress, setEnabled, setText } from './dom.js'
+import { byId, ignoreSecondClick, onPress, setEnabled, setText } from './dom.js'
 import { count } from './format.js'
 
 let [member, isSilenced, isSplit] = ['', false, false]
@@ -15,6 +15,9 @@ function watch(action: Action): void {
 }
 
 export function connectControls(): void {
+  // A second press would fail, repeat or undo the first. Only Add is worth pressing in quick succession.
+  for (const id of ['write', 'delete', 'silence', 'kill', 'leave', 'restart', 'split', 'fill', 'reset'])
+    ignoreSecondClick(id)
   for (const type of ['add', 'reset', 'fill'] as const) onPress(type, () => send({ type }))
   for (const type of ['kill', 'leave', 'restart'] satisfies MemberAction[])
     onPress(type, () => send({ type, member }))

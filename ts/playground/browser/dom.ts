@@ -44,6 +44,16 @@ export function onPress(id: string, act: () => unknown): void {
   })
 }
 
+/** Makes a double click on a button count as one press. */
+export function ignoreSecondClick(id: string): void {
+  const ignore = (event: MouseEvent): void => {
+    if (event.detail < 2) return
+    event.preventDefault()
+    event.stopImmediatePropagation()
+  }
+  byId(id).addEventListener('click', ignore, { capture: true })
+}
+
 /** How far an arrow key moves within a row or ring of controls. 0 for other keys. */
 export function arrowStep({ key }: KeyboardEvent): number {
   if (key === 'ArrowRight' || key === 'ArrowDown') return 1

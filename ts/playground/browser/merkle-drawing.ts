@@ -79,9 +79,14 @@ function verdictAt({ verdict }: TreeNode, step: number): 'open' | 'same' | 'diff
 const isShown = (node: TreeNode, side: Side, step: number): boolean =>
   node.step <= step && (node[side] !== undefined || verdictAt(node, step) !== 'open')
 
-function drawNode(box: Box, side: Side, step: number, owner: string): SVGElement {
+/** The root that both members have after the last packet. Undefined at earlier steps, or while the roots differ. */
+export const equalRootAt = (walk: Walk, step: number): string | undefined =>
+  step >= walk.packets.length ? walk.equalRoot : undefined
+
+function drawNode(walk: Walk, box: Box, side: Side, step: number): SVGElement {
   const { node, x, width } = box
-  const [verdict, height, digest] = [verdictAt(node, step), heightOf(box), node[side]]
+  const isRepaired = node.level === 0 && equalRootAt(walk, step) !== undefined
+  const [owner, verdict, height, digest] = [walk[side], verdictAt(node, step), heightOf(box), node[side]]
   const y = Math.min(yOf(side, topOf(box)), yOf(side, topOf(box) + height))
   const gap = width > 12 ? 1.5 : 0.6
   const sent =
@@ -91,11 +96,17 @@ function drawNode(box: Box, side: Side, step: number, owner: string): SVGElement
     same: width > SIGNED_WIDTH.same ? '=' : '',
     differs: width > SIGNED_WIDTH.differs ? '≠' : '',
   }
+  const ofRoot = isRepaired ? 'The roots are equal after the repair' : 'The roots differed in a heartbeat'
   const label = node.level === 0 ? `root of ${owner}` : sign[verdict]
   return svg(
     'g',
-    { class: `node is-${verdict}`, 'data-side': side, 'data-level': node.level, 'data-index': node.index },
-    svg('title', {}, node.level === 0 ? 'The roots differed in a heartbeat' : sent),
+    {
+      class: `node is-${isRepaired ? 'repaired' : verdict}`,
+      'data-side': side,
+      'data-level': node.level,
+      'data-index': node.index,
+    },
+    svg('title', {}, node.level === 0 ? ofRoot : sent),
     svg('rect', { x: x + gap, y, width: width - 2 * gap, height, rx: Math.min(4, width / 5) }),
     svg('text', { x: middleOf(box), y: y + height / 2 }, label),
   )
@@ -112,7 +123,7 @@ function drawTree(walk: Walk, boxes: Map<TreeNode, Box>, side: Side, step: numbe
       return svg('line', { class: `edge is-${verdictAt(node, step)}`, ...from, ...to })
     }),
   )
-  return [...edges, ...shown.map((box) => drawNode(box, side, step, walk[side]))]
+  return [...edges, ...shown.map((box) => drawNode(walk, box, side, step))]
 }
 
 function labelOf(keys: Walk['keys']): string {

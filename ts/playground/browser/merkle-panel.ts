@@ -1,7 +1,7 @@
 import type { Repair, TreeNode, Walk, WalkPacket } from '../model.js'
 import { byId, fill, html, note, panelWidth, setAttributes, setText } from './dom.js'
 import { count, exactBytes } from './format.js'
-import { drawTrees, hiddenSubtrees, LEAF_LEVEL } from './merkle-drawing.js'
+import { drawTrees, equalRootAt, hiddenSubtrees, LEAF_LEVEL } from './merkle-drawing.js'
 import type { Player } from './player.js'
 
 const KEYS_NAMED_MAX = 3
@@ -89,6 +89,20 @@ function describeHeal(repair: Repair | null): string {
     : 'Gossip delivered the writes after the heal, so there was nothing left to repair. Keep the split for longer, until gossip has given up.'
 }
 
+function describeRoots(walk: Walk, step: number): HTMLElement {
+  const root = equalRootAt(walk, step)
+  if (root === undefined) {
+    const isLast = step >= walk.packets.length
+    return html(
+      'p',
+      {},
+      isLast ? 'The roots still differ, until the other keys arrive.' : 'The roots differ.',
+    )
+  }
+  const digest = html('code', { title: root }, root.slice(0, 8))
+  return html('p', {}, 'Afterwards, ', html('b', {}, 'both roots are equal'), ': ', digest)
+}
+
 export function drawMerkle(walk: Walk | null, repair: Repair | null, player: Player): void {
   const [{ position }, width] = [player, panelWidth()]
   const outcome = walk === null ? describeHeal(repair) : ''
@@ -118,5 +132,5 @@ export function drawMerkle(walk: Walk | null, repair: Repair | null, player: Pla
     html('b', {}, count(keys.length, 'key')),
     cost,
   )
-  fill(byId('trees'), lead, drawTrees(walk, position, width))
+  fill(byId('trees'), lead, drawTrees(walk, position, width), describeRoots(walk, position))
 }

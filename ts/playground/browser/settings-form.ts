@@ -27,6 +27,22 @@ function read({ name, value }: Field): string | number | boolean {
   return name in RANGES && value !== '' ? Number(value) : value
 }
 
+/** The fields whose values were sent, and the number of requests without a response. */
+const sentFields = new Set<Field>()
+let pendingRequests = 0
+
+/**
+ * Sends settings. Once no request is pending, the sent fields show the cluster's values, because it may have
+ * rejected or skipped a request.
+ */
+async function configure(settings: Partial<Settings>): Promise<void> {
+  pendingRequests++
+  await send({ type: 'configure', settings })
+  if (--pendingRequests > 0) return
+  for (const field of sentFields) show(field)
+  sentFields.clear()
+}
+
 export function connectSettings(): void {
   const option = (value: string, label: string = value): HTMLElement => html('option', { value }, label)
   for (const field of fields()) {
@@ -35,16 +51,17 @@ export function connectSettings(): void {
     if (range !== undefined) setAttributes(field, { min: range[0], max: range[1] })
     if (name === 'style') fill(field, ...STYLES.map((style) => option(style, STYLE_LABELS[style])))
     if (name === 'model') fill(field, ...PHI_MODELS.map((model) => option(model)))
-    field.addEventListener('change', async () => {
-      if (!(await send({ type: 'configure', settings: { [name]: read(field) } }))) show(field)
+    field.addEventListener('input', () => sentFields.delete(field))
+    field.addEventListener('change', () => {
+      sentFields.add(field)
+      void configure({ [name]: read(field) })
     })
   }
-  for (const [name, settings] of Object.entries(PRESETS))
-    onPress(`preset-${name}`, () => send({ type: 'configure', settings }))
+  for (const [name, settings] of Object.entries(PRESETS)) onPress(`preset-${name}`, () => configure(settings))
   for (const [name, settings] of Object.entries(COMPARED_STYLES)) {
     const [id, title] = [`style-${settings.style}`, 'Restart the members in this style. Then write a key']
     byId('styles').append(html('button', { id, type: 'button', title }, name))
-    onPress(id, () => send({ type: 'configure', settings }))
+    onPress(id, () => configure(settings))
   }
 }
 
