@@ -152,6 +152,24 @@ test('only the result true of authorize admits a request', async (t) => {
   t.is((await put()).status, 200)
 })
 
+test('clients that disconnect while authorize runs do not fill the event stream', async (t) => {
+  await using a = await Cluster.start({ logger: {} })
+  const closed: Promise<unknown>[] = []
+  const { port } = await a.listen({
+    port: 0,
+    async authorize({ headers, socket }) {
+      if (headers.cookie !== 'impatient') return true
+      closed.push(once(socket.destroy(), 'close'))
+      await closed.at(-1)
+      return true
+    },
+  })
+  for (let n = 0; n < 100; n++)
+    await t.throwsAsync(ask(port, '/v1/events', { headers: { cookie: 'impatient' } }))
+  await Promise.all(closed)
+  t.is((await ask(port, '/v1/events', { skipsAnswer: true })).status, 200)
+})
+
 test('the read token reads everything and changes nothing', async (t) => {
   await using a = await Cluster.start({ logger: {} })
   a.state.set('x', 'before')

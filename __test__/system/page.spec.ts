@@ -1,8 +1,11 @@
+import { once } from 'node:events'
+import { createServer, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import ava, { type ExecutionContext } from 'ava'
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
 import { cache } from '../../ts/cache/index.js'
 import { addProbe } from '../../ts/health/probes.js'
-import type { Cluster } from '../../ts/index.js'
+import type { Cluster, HandlerOptions } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
 import { makeSteady, PATIENT } from '../support/steady.js'
@@ -200,6 +203,100 @@ test('a member with a token asks for it once', async (t) => {
   await page.reload()
   await page.getByRole('heading', { name: 'Members' }).waitFor()
   t.false(await secret.isVisible())
+})
+
+/** Serves a member's page. While `isFrozen`, connections stay open and nothing is sent, as with a paused process. */
+async function serve(t: ExecutionContext, member: Cluster, options: HandlerOptions) {
+  const handler = await member.requestHandler(options)
+  const served = { url: '', isFrozen: false, streams: new Set<ServerResponse>(), requestedStreams: 0 }
+  const server = createServer((request, response) => {
+    if (request.url?.startsWith('/v1/events')) {
+      served.requestedStreams++
+      served.streams.add(response.once('close', () => served.streams.delete(response)))
+      const write = response.write.bind(response)
+      response.write = (text: string) => served.isFrozen || write(text)
+    }
+    if (!served.isFrozen) handler(request, response)
+  })
+  t.teardown(() => void server.close().closeAllConnections())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  served.url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  return served
+}
+
+test('a silent member makes the whole page stale, until it answers again', async (t) => {
+  await using own = await createTestCluster(1, { logger: {} })
+  const [self] = own.clusters as [Cluster]
+  const served = await serve(t, self, { authorize: () => true })
+  const page = await newPage(t)
+  await page.goto(served.url)
+  await page.getByText('this member: healthy').waitFor()
+  // An idle cluster is not silent: this takes longer than the timeout.
+  await until(async () => (await page.evaluate<number>('state.phi.get(state.self)?.length ?? 0')) >= 8, {
+    everyMs: 500,
+  })
+  t.is(served.requestedStreams, 1)
+
+  served.isFrozen = true
+  const stale = page.getByText('Everything below is stale: m0 last answered at')
+  await stale.waitFor()
+  // A search draws the page again, and its request gets no response.
+  await page.getByLabel('Show members with this').fill('m0')
+  await page.getByLabel('Show keys with this prefix').fill('k')
+  await until(() => served.requestedStreams >= 3)
+  t.notRegex(await page.locator('header').innerText(), /healthy|alive|alone|updating live/)
+  if (pictures) await page.screenshot({ path: `${pictures}/stale.png` })
+
+  self.state.set('k', 1)
+  served.isFrozen = false
+  await page.getByText('updating live').waitFor()
+  await page.getByText('this member: healthy').waitFor()
+  await page.getByText('1 key that begin').waitFor()
+  t.false(await stale.isVisible())
+})
+
+test('the count of all keys is updated while a prefix is typed', async (t) => {
+  await using own = await createTestCluster(1, { logger: {} })
+  const [self] = own.clusters as [Cluster]
+  const page = await newPage(t)
+  await page.goto((await self.listen({ port: 0 })).url)
+  await page.getByLabel('Show keys with this prefix').fill('flags/')
+  await page.getByText('no keys that begin with flags/').waitFor()
+  for (const key of ['flags/a', 'flags/b', 'other']) self.state.set(key, 1)
+  await page.getByText('2 keys that begin with flags/').waitFor()
+  await page.locator('.tile', { hasText: 'Keys in the state' }).getByText('3', { exact: true }).waitFor()
+  t.is(await page.locator('.keys li').count(), 2)
+})
+
+test('a malformed token keeps the form, Open starts one stream, and the token can be changed', async (t) => {
+  const [token, readToken] = ['the-token-for-full-access', 'the-token-for-reading']
+  await using own = await createTestCluster(1, { logger: {} })
+  const served = await serve(t, own.clusters[0] as Cluster, { token, readToken })
+  const page = await newPage(t)
+  await page.goto(served.url)
+  const secret = page.getByLabel('This member requires a token')
+  await secret.fill(`“${readToken}”`)
+  await page.keyboard.press('Enter')
+  await page.getByText('Remove any curly quotes').waitFor()
+  if (pictures) await page.screenshot({ path: `${pictures}/token.png` })
+  await page.reload()
+
+  await secret.fill(` ${readToken} `)
+  await page.evaluate(`for (const _ of [1, 2]) $('#token button').click()`)
+  await until(() => page.evaluate<boolean>('state.before !== null'))
+  await until(() => served.streams.size === 1)
+
+  await page.getByRole('button', { name: 'Change token' }).click()
+  await until(() => served.streams.size === 0)
+  t.false(await page.locator('main').isVisible())
+  await secret.fill(token)
+  await page.keyboard.press('Enter')
+  await page.getByText('updating live').waitFor()
+  if (pictures) await page.screenshot({ path: `${pictures}/signed-in.png` })
+  t.deepEqual(
+    [...served.streams].map(({ req }) => req.headers.authorization),
+    [`Bearer ${token}`],
+  )
 })
 
 test('a replaced member and steady writes leave nothing red, and a replica that stays behind does', async (t) => {

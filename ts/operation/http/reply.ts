@@ -189,10 +189,13 @@ export class EventStream {
     const disconnected = new AbortController()
     this.signal = disconnected.signal
     this.#keepAlive = setInterval(() => this.#write(': here\n\n'), 15_000).unref()
-    response.once('close', () => {
+    const onClose = (): void => {
       clearInterval(this.#keepAlive)
       disconnected.abort()
-    })
+    }
+    // The client may have disconnected while `authorize` ran. The caller adds its listener first.
+    if (response.destroyed) queueMicrotask(onClose)
+    else response.once('close', onClose)
   }
 
   /** Sends one event. Its JSON has no line breaks, so it fits one `data` line. */
