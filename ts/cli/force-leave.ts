@@ -16,23 +16,28 @@ async function fetchWarning(client: Client, path: string, name: string): Promise
   }
 }
 
+/** Throws unless the operator confirms on a terminal that the member's process has stopped. */
+async function confirmExit(name: string, signal: AbortSignal): Promise<void> {
+  if (!process.stdin.isTTY || !process.stderr.isTTY)
+    throw new CommandFailed(`nothing was changed. Once the process of ${plain(name)} has stopped, add --yes`)
+  process.stderr.write(`Has the process of ${plain(name)} stopped? Type 'yes' to remove it: `)
+  if (!(await readsYes(signal))) throw new CommandFailed('nothing was changed')
+}
+
 export const forceLeave: Command = {
   name: 'force-leave',
   usage: 'NAME',
   summary: 'marks a dead member as permanently gone',
   details:
-    'Its status becomes left, its locks are freed, and members stop trying to reach it. Use it only for a process that has stopped: if it still runs behind a partition, a lock can have two holders. On a terminal, it asks before it removes a voter whose exit no member saw. In a script, it only warns.',
-  options: { yes: { help: 'do not ask' } },
+    'Its status becomes left, its locks are freed, and members stop trying to reach it. Use it only for a process that has stopped: if it still runs behind a partition, a lock can have two holders. It asks before it removes a voter whose exit no member saw. In a script, that needs --yes.',
+  options: { yes: { help: 'confirms that the process has stopped, instead of asking' } },
   arguments: [1, 1],
   async run({ args, client, words: [name = ''], output, signal }) {
     const path = pathWithSegment('v1/force-leave/', name)
     const warning = await fetchWarning(client, path, name)
     if (warning !== null) {
       process.stderr.write(`warning: ${plain(warning)}\n`)
-      if (process.stdin.isTTY && process.stderr.isTTY && !args.flag('yes')) {
-        process.stderr.write(`Has the process of ${plain(name)} stopped? Type 'yes' to remove it: `)
-        if (!(await readsYes(signal))) throw new CommandFailed('nothing was changed')
-      }
+      if (!args.flag('yes')) await confirmExit(name, signal)
     }
     output(await client.request(path, { method: 'POST' }), `${plain(name)} is marked as left\n`)
   },
