@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use super::{HelloReason, Join, JoinAction};
 use crate::shared::member::MemberId;
 use crate::shared::wire::Message;
+use crate::time::Mono;
 
 impl Join {
     /// Records a WELCOME from `address`, in a handshake that began with a HELLO to `target`. If the two differ,
@@ -21,6 +22,16 @@ impl Join {
         let is_candidate = |at: SocketAddr, target, reason| at == target && reason == HelloReason::Seed;
         let candidates = self.pending.iter().filter(|(at, p)| is_candidate(**at, p.target, p.reason));
         for at in candidates.map(|(at, _)| *at).collect::<Vec<_>>() {
+            self.ping_possible_alias(at);
+        }
+    }
+
+    /// Handles an unexpected CHALLENGE from a live member. That member may be answering for a seed address that it has
+    /// taken over, as a worker does when the owner of its port exits.
+    pub(super) fn identify_unanswered_seeds(&mut self, now: Mono) {
+        let unanswered = self.pending.iter().filter(|(_, hello)| hello.awaits_seed(now, self.join_timeout));
+        for at in Vec::from_iter(unanswered.map(|(at, _)| *at)) {
+            self.seeds.expect_aliases(at);
             self.ping_possible_alias(at);
         }
     }

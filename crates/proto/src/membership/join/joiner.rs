@@ -380,6 +380,7 @@ impl Join {
             return;
         }
         if let Some(address) = roster.profile(sender).map(|p| p.address).filter(|_| roster.is_live(sender)) {
+            self.identify_unanswered_seeds(now);
             self.answer_challenge(now, address, address, HelloReason::Readmit, cookie, sender, roster);
             // The sender's address in the member table may be outdated, if both members have moved. Also
             // respond to the address that the datagram came from.
@@ -404,10 +405,8 @@ impl Join {
         }
         // A seed may respond from a different address than the HELLO was sent to. Accept one such response
         // per HELLO, preferably to the sender's IP address. The match is a guess until a PING confirms it.
-        let recent = |p: &PendingHello| {
-            p.reason == HelloReason::Seed && p.answers == 0 && now.since(p.sent_at) < self.join_timeout
-        };
-        let unanswered = self.pending.iter().filter(|(_, p)| recent(p)).map(|(at, _)| *at);
+        let unanswered = self.pending.iter().filter(|(_, p)| p.awaits_seed(now, self.join_timeout));
+        let unanswered = unanswered.map(|(at, _)| *at);
         let written_to = unanswered.min_by_key(|at| at.ip() != from.ip());
         if let Some(p) = written_to.and_then(|at| self.pending.get_mut(&at)) {
             p.answers = 1;

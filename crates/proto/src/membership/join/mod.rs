@@ -230,6 +230,13 @@ struct PendingHello {
     by: Option<MemberId>,
 }
 
+impl PendingHello {
+    /// Whether this HELLO went to a seed less than `timeout` ago, and has had no response.
+    fn awaits_seed(&self, now: Mono, timeout: Duration) -> bool {
+        self.reason == HelloReason::Seed && self.answers == 0 && now.since(self.sent_at) < timeout
+    }
+}
+
 /// State machine for joining a cluster and admitting other members.
 pub struct Join {
     phase: Phase,
