@@ -133,10 +133,7 @@ fn row(maker: &mut Maker, hasher: &RecordHasher) -> Write {
         6 => Write::Clusters(vec![id.0]),
         7 => {
             let vote = LastVote { id, group: incarnation.0, number: generation.0, accepted: maker.any() };
-            Write::Vote {
-                directory: FOLDER,
-                saved: Box::new(SavedVote { vote, terms: None, has_left: false }),
-            }
+            Write::Vote { directory: FOLDER, saved: Box::new(SavedVote::new(vote, None)) }
         }
         8 => Write::Voters(VoterList {
             group: incarnation.0,

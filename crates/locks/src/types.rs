@@ -188,8 +188,6 @@ pub enum LockRule {
     /// After a merge, a lock is revoked and granted again if the other group issued a larger token for it
     /// (`L18`).
     NewTokens,
-    /// Members query their peers for an existing group before joining a new one (`L17`).
-    Newcomers,
     /// A new group grants no lock until a majority has joined it and its coordinator knows no competing group
     /// (`L23`).
     Probation,
@@ -219,14 +217,13 @@ pub enum LockRule {
     /// (`L17`).
     AwaitCalls,
     /// After a restart of all members, atomic updates wait for the voters of the newest saved term (`U12`).
-    /// Disabling it also disables the wait of `L31`, which would hide the violation.
+    /// Disabling it also lets locks resume with most seeds (`L17`, `L33`), because their wait would hide the violation.
     SavedVoters,
     /// A member agrees to a bootstrap only if its own seeds allow one (`L17`).
     OwnCensus,
     /// A member pings the seeds that are silent but still listed as live (`L17`).
     SilentSeeds,
-    /// Survivors of a reboot and the last voter of a cluster do not assume that they see all running members
-    /// (`L15`, `L17`).
+    /// Survivors of a reboot do not assume that they see all running members (`L15`).
     NoRoom,
     /// A dead member that has missed an update is not awaited after a restart (`U12`). Only availability needs
     /// this rule.
@@ -235,12 +232,14 @@ pub enum LockRule {
     Signs,
     /// A member searches behind shared seed addresses from new ports (`J1`).
     NewFlows,
-    /// With manual bootstrap, closed ports at a voter's address do not stand in for its directory (`L33`).
+    /// Closed ports at a voter's address do not stand in for its directory (`L33`).
     PortsProveNothing,
     /// Nor does another member at that address (`L33`).
     AddressesProveNothing,
-    /// A member without manual bootstrap adopts that mode from its peers (`L34`).
-    ManualPeers,
+    /// Without a saved voter, a bootstrap needs every seed. Otherwise more than half of them would do (`L17`).
+    EverySeed,
+    /// A restart needs the directory of every last voter. Otherwise more than half of them would do (`L33`).
+    EveryDirectory,
     /// An operator cannot bootstrap a group while locks wait for directories (`L34`).
     MustResume,
 }
@@ -265,7 +264,6 @@ impl LockRule {
         (LockRule::KeepOwn, "keep-own"),
         (LockRule::ListSelf, "list-self"),
         (LockRule::NewTokens, "new-tokens"),
-        (LockRule::Newcomers, "newcomers"),
         (LockRule::Probation, "probation"),
         (LockRule::FirstLease, "first-lease"),
         (LockRule::FreshHeirs, "fresh-heirs"),
@@ -284,7 +282,8 @@ impl LockRule {
         (LockRule::MissedUpdates, "missed-updates"),
         (LockRule::Signs, "signs"),
         (LockRule::NewFlows, "new-flows"),
-        (LockRule::ManualPeers, "manual-peers"),
+        (LockRule::EverySeed, "every-seed"),
+        (LockRule::EveryDirectory, "every-directory"),
         (LockRule::MustResume, "must-resume"),
         (LockRule::PortsProveNothing, "ports-prove-nothing"),
         (LockRule::AddressesProveNothing, "addresses-prove-nothing"),
@@ -390,18 +389,6 @@ impl VotedTerms {
     pub fn rank(&self) -> (u64, u64) {
         (self.terms().map(|term| term.base).max().unwrap_or(0), self.current.base)
     }
-
-    /// Whether the voters that `may_run` could be granting locks without the others (`L31`). That is so if they are
-    /// at least half of a term, or if a voter `has_left`: its announcement may have let them revive the group.
-    pub fn may_continue(
-        &self,
-        may_run: impl Fn(MemberId) -> bool,
-        has_left: impl Fn(MemberId) -> bool,
-    ) -> bool {
-        let is_half =
-            |term: &Term| 2 * term.voters.iter().filter(|id| may_run(**id)).count() >= term.voters.len();
-        self.terms().any(is_half) || self.voters().any(has_left) && self.voters().any(&may_run)
-    }
 }
 
 /// The record of one process instance in a storage directory (`L22`).
@@ -413,6 +400,17 @@ pub struct SavedVote {
     pub terms: Option<VotedTerms>,
     /// Whether the instance began a graceful leave (`L31`).
     pub has_left: bool,
+    /// Whether no other member can hold a lease from the groups of this directory (`L33`).
+    pub was_alone: bool,
+    /// The voters of `terms` that are known to have no storage directory (`L31`).
+    pub diskless: Vec<MemberId>,
+}
+
+impl SavedVote {
+    /// A vote with none of the optional marks.
+    pub fn new(vote: LastVote, terms: Option<VotedTerms>) -> SavedVote {
+        SavedVote { vote, terms, has_left: false, was_alone: false, diskless: Vec::new() }
+    }
 }
 
 /// A pending write to the saved votes.

@@ -18,7 +18,7 @@ impl Hash for Locks {
             round_trips,
             eligibility,
             profiles,
-            manual_peers,
+            peer_options,
             term,
             vote,
             promise,
@@ -38,7 +38,7 @@ impl Hash for Locks {
             events,
             keys_visited: _,
         } = self;
-        (id, config, rng.clone().u64(), now, ticked_at, wall_ms, peers, eligibility, profiles, manual_peers)
+        (id, config, rng.clone().u64(), now, ticked_at, wall_ms, peers, eligibility, profiles, peer_options)
             .hash(state);
         (term, vote, promise, campaign, proposal, coordinator, client, bootstrap, saved_votes).hash(state);
         (round_trips, leave_by, leave_began_at, has_left, handover, removal, inbox, outbox, events)

@@ -28,7 +28,7 @@ impl Locks {
     pub fn can_bootstrap_with(&self, peers: &[MemberId]) -> bool {
         self.lacks_group()
             && self.bootstrap.joined.ready
-            && !self.is_bootstrap_manual()
+            && self.may_bootstrap_from_seeds()
             && self.is_majority(peers.len(), peers.iter().copied(), &self.bootstrap.peers_without_group)
     }
 

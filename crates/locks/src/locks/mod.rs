@@ -8,16 +8,17 @@ mod explore;
 mod far_failover;
 mod forced_term;
 mod leave;
-mod manual;
 mod merge;
 mod non_voter;
 mod offer;
 mod peers;
+mod permission;
 mod probation;
 mod removal;
 mod resumption;
 mod revival;
 mod saved_votes;
+mod solitude;
 mod state;
 mod succession;
 mod terms;
@@ -42,7 +43,7 @@ pub use bootstrap::{Joined, Vacancy};
 use campaign::{Campaign, Proposal};
 use client::Client;
 use leave::Handover;
-use manual::ManualPeers;
+use permission::PeerOptions;
 use removal::RemovalWait;
 pub use resumption::Resumption;
 use revival::HeirPromise;
@@ -73,7 +74,7 @@ pub struct Locks {
     round_trips: RoundTrips,
     eligibility: Eligibility,
     profiles: Profiles,
-    manual_peers: ManualPeers,
+    peer_options: PeerOptions,
     term: Option<Term>,
     vote: Vote,
     promise: Option<HeirPromise>,
@@ -111,7 +112,7 @@ impl Locks {
             round_trips: RoundTrips::default(),
             eligibility: Eligibility::default(),
             profiles: Profiles::default(),
-            manual_peers: ManualPeers::default(),
+            peer_options: PeerOptions::default(),
             term: None,
             vote: Vote::default(),
             promise: None,
@@ -151,7 +152,7 @@ impl Locks {
         self.round_trips = before.round_trips;
         self.eligibility = before.eligibility;
         self.profiles = before.profiles;
-        self.manual_peers = before.manual_peers;
+        self.peer_options = before.peer_options;
         self.bootstrap.joined = before.bootstrap.joined;
         self.inherit_saved_votes(before.saved_votes);
         self.events = before.events;
@@ -255,11 +256,13 @@ impl Locks {
             while let Some((from, message)) = self.inbox.pop_front() {
                 self.dispatch(from, message);
             }
+            self.expire_directory_report();
             self.tick_saved_votes();
             self.tick_revival();
             self.tick_bootstrap();
             self.tick_client();
             self.tick_coordinator();
+            self.save_solitude();
             self.tick_probation();
             self.tick_election();
             self.tick_leave();
@@ -313,6 +316,9 @@ impl Locks {
 
     fn dispatch(&mut self, from: MemberId, message: LockMessage) {
         let LockMessage { group, term, body } = message;
+        if from != self.id {
+            self.end_solitude();
+        }
         self.record_probation_response(from, group, matches!(body, Body::Term(_)));
         self.record_poll_response(from, group, term);
         match body {

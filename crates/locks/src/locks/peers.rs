@@ -134,7 +134,7 @@ impl Locks {
             && !self.vote.invited_voters.contains(&id)
         {
             self.peers.remove(&id);
-            self.manual_peers.forget(id);
+            self.peer_options.forget(id);
             self.recount_probation();
         }
     }
@@ -184,7 +184,7 @@ impl Locks {
                 self.peers.remove(&id);
                 self.eligibility.forget(id);
                 self.profiles.forget(id);
-                self.manual_peers.forget(id);
+                self.peer_options.forget(id);
             }
         }
     }

@@ -174,7 +174,7 @@ impl Locks {
         // A seed whose name does not resolve cannot be contacted, so waiting would not reveal a group there.
         let sees_all = self.bootstrap.unknown_seeds == 0 || self.bootstrap.joined.sees_all;
         let is_sure = sees_all && probation.tally.unknown == 0;
-        if is_sure || self.config.experiment_disables(LockRule::Newcomers) { 1 } else { RESPONSES_NEEDED }
+        if is_sure { 1 } else { RESPONSES_NEEDED }
     }
 
     /// Whether this member's group is new, and cannot start granting locks because the live members are not a

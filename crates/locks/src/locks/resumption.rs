@@ -1,5 +1,5 @@
-//! Replaces a group whose voters have all exited, although bootstrap is manual (`L33`). The caller tracks the
-//! storage directories of those voters. This part binds their holders to one bootstrap.
+//! Replaces a group whose voters have all exited (`L33`). The caller tracks the storage directories of those voters.
+//! This part binds their holders to one bootstrap.
 
 use hearsay_base::MemberId;
 
@@ -16,6 +16,8 @@ pub struct Resumption {
     pub holders: Vec<(MemberId, Time)>,
     /// No term or proposal in the directories has a higher first token.
     pub base_max: u64,
+    /// A last voter had no directory, so only the seeds can rule out its successors (`L31`).
+    pub needs_all_seeds: bool,
 }
 
 impl Locks {
@@ -29,7 +31,8 @@ impl Locks {
     }
 
     fn resumption(&self) -> Option<&Resumption> {
-        self.bootstrap.joined.resumption.as_ref().filter(|_| self.lacks_group())
+        let resumption = self.bootstrap.joined.resumption.as_ref()?;
+        (self.lacks_group() && (!resumption.needs_all_seeds || self.has_all_seeds())).then_some(resumption)
     }
 
     /// Whether this member has no group, and may start the next one from the directories of the last voters.

@@ -39,9 +39,13 @@ pub struct SavedVotes {
     /// Acks of Paxos proposals (ACCEPTED) that wait for a disk write, each with the required value of
     /// `changes_saved` and its recipient.
     pub deferred: VecDeque<(u64, MemberId, LockMessage)>,
-    /// The value that `changes_saved` must reach before any peer may learn of a resumed group (`L33`).
+    /// The value that `changes_saved` must reach before any peer may learn of a new group (`L33`).
     pub withheld_until: Option<u64>,
     pub next_report_at: Time,
+    /// Whether any peer has sent this process a message about locks.
+    pub has_heard_peer: bool,
+    /// See [`SavedVote::was_alone`].
+    pub is_alone: bool,
 }
 
 impl SavedVotes {
@@ -91,6 +95,11 @@ impl SavedVotes {
             .max_by_key(|term| term.number)
     }
 
+    /// The vote of an earlier process that has the highest fencing tokens.
+    pub fn newest(&self) -> Option<&SavedVote> {
+        self.instances.iter().max_by_key(|instance| token_bound(instance))
+    }
+
     /// An upper bound on the fencing tokens of all terms that earlier processes voted in or accepted; 0 if
     /// there are none (`L11`).
     pub fn token_bound(&self) -> u64 {
@@ -105,7 +114,7 @@ impl Locks {
         // Save an empty vote. This member may be elected a voter without learning of it, and the others then
         // need proof that it accepted nothing.
         let vote = LastVote { id: self.id, group: 0, number: 0, accepted: false };
-        self.saved_votes.record(SavedVote { vote, terms: None, has_left: false });
+        self.saved_votes.record(SavedVote::new(vote, None));
     }
 
     /// Restores a vote from the storage directory. The process that cast the vote must have exited, because
@@ -128,8 +137,7 @@ impl Locks {
     /// Whether the earlier process that cast the newest vote in this directory was the only voter of its group,
     /// and had proposed no other.
     pub fn has_saved_sole_vote(&self) -> bool {
-        let newest = self.saved_votes.instances.iter().max_by_key(|instance| token_bound(instance));
-        newest.is_some_and(|newest| {
+        self.saved_votes.newest().is_some_and(|newest| {
             let is_sole = |term: &Term| term.voters == [newest.vote.id] && term.merged_into.is_none();
             newest.terms.as_ref().is_some_and(|terms| is_sole(&terms.current))
                 && proposal(newest).is_none_or(is_sole)
@@ -192,7 +200,9 @@ impl Locks {
         let terms = self.voted_terms()?;
         let (group, number) = (terms.current.group, terms.current.number);
         let vote = LastVote { id: self.id, group, number, accepted: terms.accepted.is_some() };
-        Some(SavedVote { vote, terms: Some(terms), has_left: self.leave_by.is_some() || self.has_left })
+        let (has_left, was_alone) = (self.leave_by.is_some() || self.has_left, self.saved_votes.is_alone);
+        let diskless = BTreeSet::from_iter(terms.voters().filter(|id| self.is_diskless(*id)));
+        Some(SavedVote { vote, terms: Some(terms), has_left, was_alone, diskless: Vec::from_iter(diskless) })
     }
 
     /// Acknowledges a Paxos proposal (with ACCEPTED). With storage, the ack waits until the proposal is on

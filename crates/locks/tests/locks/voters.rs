@@ -188,6 +188,10 @@ fn election_succeeds_with_disks_slower_than_the_campaign_timeout() {
     let mut net = Net::new();
     net.members.iter_mut().for_each(Locks::persist_votes);
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    // A new group is announced only once it is on disk.
+    net.run(SECOND);
+    let changes = net.members[0].unsaved_votes().1;
+    net.members[0].handle_saved(changes);
     net.run(SECOND);
     net.paused = Some(0);
     net.members[1].lock(net.now, 2, 60 * SECOND).unwrap();

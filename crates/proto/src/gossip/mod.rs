@@ -100,6 +100,7 @@ pub use forming::BootstrapProblem;
 pub use health::HealthSignals;
 use leave::Leave;
 pub use liveness_connections::ConnectionPeer;
+pub use locks::EarlierVoter;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;

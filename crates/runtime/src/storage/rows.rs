@@ -10,7 +10,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
 use hearsay_base::codec::read_whole;
-use hearsay_locks::types::{LastVote, SavedVote, VotedTerms};
+use hearsay_locks::types::{LastVote, SavedVote, VOTERS_MAX, VotedTerms};
 use hearsay_proto::entry::{Entry, KEY_BYTES_MAX};
 use hearsay_proto::history::Births;
 use hearsay_proto::member::{MemberId, NAME_BYTES_MAX};
@@ -124,7 +124,8 @@ impl<'a> Row<'a> {
 }
 
 /// Builds the row of a vote. It includes the election terms at the start of `bytes`, if they are valid and
-/// belong to the vote. A byte of 1 after them marks a graceful leave; earlier releases ignore it.
+/// belong to the vote. Optional marks follow, which earlier releases ignore: a byte of 1 for a graceful leave, another
+/// for a voter that was alone, and the IDs of the voters without storage.
 pub(super) fn vote_with_terms(directory: u64, vote: LastVote, bytes: &[u8]) -> Write {
     let mut r = Reader::new(bytes);
     let terms = VotedTerms::read(&mut r).ok().filter(|terms| {
@@ -132,21 +133,24 @@ pub(super) fn vote_with_terms(directory: u64, vote: LastVote, bytes: &[u8]) -> W
         found == (vote.group, vote.number, vote.accepted)
             && terms.check(&Limits { value_bytes_max: 0 }).is_ok()
     });
-    let has_left = terms.is_some() && r.rest().first() == Some(&1);
-    Write::Vote { directory, saved: Box::new(SavedVote { vote, terms, has_left }) }
+    let mut marks = Reader::new(if terms.is_some() { r.rest() } else { &[] });
+    let [has_left, was_alone] = [(); 2].map(|()| marks.u8() == Ok(1));
+    let diskless = std::iter::from_fn(|| MemberId::read(&mut marks).ok()).take(2 * VOTERS_MAX).collect();
+    Write::Vote { directory, saved: Box::new(SavedVote { vote, terms, has_left, was_alone, diskless }) }
 }
 
 fn vote_key(directory: u64, id: MemberId) -> Vec<u8> {
     [directory.to_le_bytes(), id.0.to_le_bytes()].concat()
 }
 
-fn put_vote(SavedVote { vote, terms, has_left }: &SavedVote, out: &mut Vec<u8>) {
+fn put_vote(SavedVote { vote, terms, has_left, was_alone, diskless }: &SavedVote, out: &mut Vec<u8>) {
     out.u64(vote.group);
     out.u64(vote.number);
     out.flags([vote.accepted]);
     terms.iter().for_each(|terms| terms.put(out));
-    if *has_left {
-        out.u8(1);
+    if *has_left || *was_alone || !diskless.is_empty() {
+        out.put(&[u8::from(*has_left), u8::from(*was_alone)]);
+        diskless.iter().for_each(|id| id.put(out));
     }
 }
 
@@ -422,21 +426,31 @@ mod tests {
     }
 
     #[test]
-    fn a_graceful_leave_adds_one_byte_to_a_vote() {
+    fn the_marks_of_a_vote_follow_its_terms_and_may_end_early() {
         use hearsay_locks::types::Term;
         let id = MemberId(2);
-        let [running, left] = [false, true].map(|has_left| {
-            let current =
-                Term { group: 3, number: 4, coordinator: id, voters: vec![id], base: 5, merged_into: None };
-            let vote = LastVote { id, group: 3, number: 4, accepted: false };
-            let saved = SavedVote { vote, terms: Some(VotedTerms { current, accepted: None }), has_left };
-            let (mut value, mut body) = (Vec::new(), Vec::new());
-            put_vote(&saved, &mut value);
-            let write = Write::Vote { directory: 1, saved: Box::new(saved) };
-            put(&write, &mut body);
-            assert_eq!(Row::take(&mut &*body).unwrap().parse(), Some(write));
+        let current =
+            Term { group: 3, number: 4, coordinator: id, voters: vec![id], base: 5, merged_into: None };
+        let vote = LastVote { id, group: 3, number: 4, accepted: false };
+        let plain = SavedVote::new(vote, Some(VotedTerms { current, accepted: None }));
+        let marked = [
+            (SavedVote { has_left: true, ..plain.clone() }, vec![1, 0]),
+            (SavedVote { was_alone: true, ..plain.clone() }, vec![0, 1]),
+            (SavedVote { diskless: vec![MemberId(7)], ..plain.clone() }, vec![0, 0, 7, 0, 0, 0, 0, 0, 0, 0]),
+        ];
+        let encode = |saved: &SavedVote| {
+            let mut value = Vec::new();
+            put_vote(saved, &mut value);
             value
-        });
-        assert_eq!(left, [running, vec![1]].concat());
+        };
+        let parse = |value: &[u8]| vote_with_terms(1, vote, &value[17..]);
+        let row = |saved: &SavedVote| Write::Vote { directory: 1, saved: Box::new(saved.clone()) };
+        assert_eq!(parse(&encode(&plain)), row(&plain));
+        for (saved, marks) in &marked {
+            assert_eq!(encode(saved), [encode(&plain), marks.clone()].concat());
+            assert_eq!(parse(&encode(saved)), row(saved));
+        }
+        // Version 0.1.0 writes only the first mark.
+        assert_eq!(parse(&[encode(&plain), vec![1]].concat()), row(&marked[0].0));
     }
 }

@@ -61,7 +61,7 @@ fn is_voter(locks: &Locks, id: MemberId) -> bool {
 }
 
 /// The voters that this member must ask its peers about: it has no record of them, and no evidence of their exits.
-/// With manual bootstrap, this includes the dead voters of a competing group.
+/// If voters have directories, this includes the dead voters of a competing group.
 fn absent_voters<'a>(view: &'a View<'_>, locks: &'a Locks) -> impl Iterator<Item = MemberId> + 'a {
     let is_enabled = !view.config.locks.experiment_disables(LockRule::UnknownVoters);
     // The member table can list the voters of the previous group as dead, although their directories are back.
@@ -74,10 +74,10 @@ fn absent_voters<'a>(view: &'a View<'_>, locks: &'a Locks) -> impl Iterator<Item
     locks.known_voters().filter(move |id| is_enabled && is_absent(*id) && !locks.counts_as_exited(*id))
 }
 
-/// With manual bootstrap, whether this member has the directory of the process `id`, which has therefore exited.
+/// Whether this member has the directory of the process `id`, which has therefore exited.
 /// A resumed group needs this evidence when a member still reports the previous group's term (`L33`).
 fn holds_directory_of(cx: &Context<'_>, id: MemberId) -> bool {
-    uses_directories(&cx.view, cx.locks) && cx.locks.saved_instances().iter().any(|saved| saved.vote.id == id)
+    cx.locks.saved_instances().iter().any(|saved| saved.vote.id == id)
 }
 
 impl Forming {
@@ -201,7 +201,7 @@ impl Forming {
         let roster = cx.view.roster;
         let is_running = roster.by_name(name).is_some_and(|member| member.liveness.is_live());
         let absent = cx.locks.known_voters().filter(|id| !is_running && !cx.view.is_known(*id));
-        let mut ids = BTreeSet::from_iter(absent.chain(self.awaited_earlier_voters(&cx.view, cx.locks)));
+        let mut ids = BTreeSet::from_iter(absent.chain(self.missing_directories(&cx.view, cx.locks)));
         if roster.by_name(name).is_none() {
             // An error names several saved voters, of which the first may be enough to end the wait.
             ids.extend(self.saved_term.voters().into_iter().filter(|id| !cx.view.is_known(*id)));

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hearsay_locks::types::{LockRule, MS};
+use hearsay_locks::types::{LockRule, MS, Time};
 use hearsay_locks::{Joined, Locks, Vacancy};
 
 use super::bootstrap::ESTABLISHED_AGE;
@@ -14,6 +14,9 @@ use crate::time::Mono;
 
 /// How long claims wait for DNS to list a seed. Resolvers such as CoreDNS repeat "no such name" for 30 s.
 const NEGATIVE_CACHE_WAIT: Duration = Duration::from_secs(45);
+
+/// Time within which members that restart together normally meet.
+const RESTART_TIME: Time = 10_000 * MS;
 
 pub(super) fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
     is_port_refusal_trusted(seed, &view.roster.me().profile, view.observed.has_interface(seed.ip()))
@@ -159,8 +162,20 @@ impl Forming {
 
     /// Whether missing seeds do not count, because `locks.presumeDeadAfterMs` has passed since the join (`L14`).
     pub(super) fn presumes_seeds_dead(&self, cx: &Context<'_>) -> bool {
-        self.memory.was_last_voter && cx.view.config.locks.experiment_disables(LockRule::NoRoom)
-            || self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
+        self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
+    }
+
+    /// The seeds that are no live members, but at which a process may be running. During a DNS outage, a name stands
+    /// for its last addresses.
+    pub fn missing_seeds(&self, view: &View<'_>) -> Vec<String> {
+        let mut missing = self.census(view).missing();
+        missing.retain(|seed| !view.seeds.last_listed_only_members(seed, view.roster));
+        missing
+    }
+
+    /// Whether [`RESTART_TIME`] has passed since the join.
+    pub fn is_restart_overdue(&self, at: Time) -> bool {
+        at >= self.bootstrap.joined_at() + RESTART_TIME
     }
 
     /// The seeds that this member has never seen as members, but at which a process may be running.
@@ -173,9 +188,8 @@ impl Forming {
         unknown
     }
 
-    /// Whether this member may bootstrap a group of voters, or agree to a peer's bootstrap. It must first have seen
-    /// more than half of the seeds that may be running. Otherwise the other seeds might form an unreachable cluster
-    /// with its own locks.
+    /// Whether this member may bootstrap a group of voters, or agree to a peer's bootstrap. Even a resumption or an
+    /// operator's bootstrap needs more than half of the seeds that may be running.
     fn may_bootstrap(&mut self, cx: &mut Context<'_>) -> bool {
         if self.is_founding_forbidden(&cx.view) {
             return false;
@@ -212,6 +226,11 @@ impl Forming {
             && seeds.are_resolved()
             && matches!(vacancy, Vacancy::At(at) if at > self.bootstrap.joined_at());
         let may_bootstrap = self.may_bootstrap(cx);
+        let is_presumed = self.presumes_seeds_dead(cx) && !cx.locks.is_bootstrap_manual();
+        let needs_seeds = cx.locks.lacks_group()
+            && !is_presumed
+            && !view.config.locks.experiment_disables(LockRule::EverySeed)
+            && !view.config.locks.experiment_disables(LockRule::SavedVoters);
         // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks wait for
         // those themselves before they bootstrap.
         let has_state = view.join.is_synced_or_matched && !view.join.is_held;
@@ -220,14 +239,16 @@ impl Forming {
             objects: !may_bootstrap && !view.config.locks.experiment_disables(LockRule::OwnCensus),
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
-            awaits_saved_voters: self.check_saved_voters(cx),
+            lacks_seeds: needs_seeds && !self.missing_seeds(&view).is_empty(),
+            seeds: if needs_seeds { Vec::from_iter(seeds.live_seeds(roster)) } else { Vec::new() },
+            is_on_network: !roster.me().address().ip().is_loopback(),
             sees_all: self.ports.sees_all(),
             are_all_back: self.are_all_back(&view, cx.locks),
             missing_voters_heard_at: self.missing_voters_heard_at(&view, cx.locks),
             vacancy,
             joining_members,
             resumption: self.refresh_resumption(cx),
-            must_resume: self.must_resume(&view, cx.locks),
+            must_resume: !is_presumed && self.must_resume(&view, cx.locks),
         }
     }
 

@@ -49,7 +49,7 @@ use ports::SeedChecks;
 use recovery::Recovery;
 pub use recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
 use resumption::{LastVoters, Report};
-use saved_term::SavedTermWait;
+use saved_term::SavedTerms;
 use silent_seeds::SilentSeeds;
 pub use view::{Action, Context, LockClock, Observations, View};
 
@@ -70,7 +70,7 @@ pub struct Forming {
     far_seeds: FarSeeds,
     exits: ExitDetector,
     absent: AbsentVoters,
-    saved_term: SavedTermWait,
+    saved_term: SavedTerms,
     last_voters: LastVoters,
     /// With `deploymentSize`, when the last datagram of each voter arrived.
     voters_heard_at: BTreeMap<MemberId, Time>,
@@ -95,7 +95,7 @@ impl Forming {
             far_seeds: FarSeeds::default(),
             exits: ExitDetector::new(config),
             absent: AbsentVoters::default(),
-            saved_term: SavedTermWait::default(),
+            saved_term: SavedTerms::default(),
             last_voters: LastVoters::default(),
             voters_heard_at: BTreeMap::new(),
             cold_start: ColdStart::default(),
@@ -203,8 +203,8 @@ impl Forming {
         if cx.locks.is_bootstrap_query(from, &message) {
             // A member that has joined through another seed would contact these only after many seconds (`J4`).
             cx.actions.extend(self.ports.addresses().map(Action::Search));
-            if cx.locks.term().is_none() && !self.has_seen_majority() {
-                // Seeds that turn out to be stopped do not count, which may give this member its majority.
+            if cx.locks.lacks_group() {
+                // Seeds that turn out to be stopped do not count, which may let this member agree.
                 cx.locks.request_seed_check(cx.at());
             }
         }

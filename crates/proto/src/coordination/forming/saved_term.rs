@@ -1,34 +1,30 @@
-//! Keeps members that restart from disk from bootstrapping a group beside the voters that they have saved (`L31`).
-//!
-//! Each member answers a search for a group with the newest term that it has saved, and with the exits that its
-//! directory proves. The initiator needs an answer from every live member anyway, so it decides for all.
+//! Saves and shares the newest term, the names of its voters and their exits. Every member can then name a missing
+//! voter (`L33`), and need not wait for an exited one that had no directory (`L31`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use hearsay_locks::Locks;
-use hearsay_locks::types::{LockRule, VotedTerms};
+use hearsay_locks::types::VotedTerms;
 
-use super::first_lock::trusts_refusal;
 use super::{Action, Context, Forming, View};
 use crate::shared::member::{Liveness, MemberId};
-use crate::shared::output::SeedCheck;
 use crate::shared::roster::Roster;
 use crate::shared::saved_rows::{SavedPeer, VoterNote, VoterNotes, Write};
 use crate::shared::wire::{Message, ProcessRecord, SAVED_EXITS_MAX, SavedTerm, VoterRecord};
 use crate::time::Mono;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of random peers that each check asks for the processes that have used their directories.
-const CHECK_FANOUT: usize = 4;
-/// How often a member without lock requests sends SAVED_TERM after it has met a peer or learned something new.
+const SHARING_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of random peers that get each round of SAVED_TERM.
+const SHARING_FANOUT: usize = 4;
+/// How often a member that searches for no group sends SAVED_TERM after it has met a peer or learned something new.
 const SHARING_ROUNDS: u32 = 3;
 
 /// What the storage directories of the live members say about the last group of voters.
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone))]
-pub(super) struct SavedTermWait {
+pub(super) struct SavedTerms {
     /// The newest terms in this directory or in a peer's report.
     newest: Option<VotedTerms>,
     /// The processes that have used this directory, each with the first token of its last term.
@@ -44,13 +40,11 @@ pub(super) struct SavedTermWait {
     written: VoterNotes,
     /// Whether a peer or a port check has added something that belongs in the notes.
     has_news: bool,
-    check_at: Mono,
-    checks: usize,
     share_at: Mono,
     sharing_rounds_left: u32,
 }
 
-impl SavedTermWait {
+impl SavedTerms {
     /// Restores a stored row. Unlike a revival (`L22`), this also trusts the votes in a copy of a directory.
     pub fn restore(&mut self, row: &Write) {
         match row {
@@ -130,7 +124,9 @@ impl SavedTermWait {
 
     /// When [`Forming::share_saved_term`] is due. A search for a group exchanges the same reports.
     pub fn sharing_deadline(&self, locks: &Locks) -> Mono {
-        let is_sharing = self.sharing_rounds_left > 0 && self.newest.is_some() && locks.is_idle();
+        let is_sharing = self.sharing_rounds_left > 0
+            && self.newest.is_some()
+            && (locks.is_idle() || locks.awaits_operator());
         if is_sharing { self.share_at } else { Mono::FAR }
     }
 
@@ -169,7 +165,7 @@ impl SavedTermWait {
 
     /// Whether the process `id` counts as exited: this member has its directory or its address, or has a report of its
     /// exit.
-    fn has_exited(&self, view: &View<'_>, locks: &Locks, id: MemberId) -> bool {
+    pub fn has_exited(&self, view: &View<'_>, locks: &Locks, id: MemberId) -> bool {
         self.predecessors.contains_key(&id)
             || self.left.contains(&id)
             || self.exited.contains(&id)
@@ -191,88 +187,12 @@ impl SavedTermWait {
     }
 }
 
-/// A live peer on the machine that has this IP address. Successive checks ask them in turn, in case one is silent.
-fn pick_neighbor(roster: &Roster, ip: IpAddr, check: usize) -> Option<MemberId> {
-    let peers = roster.live_profiles().filter(|peer| peer.id != roster.my_id() && !peer.is_forwarded());
-    let neighbors = Vec::from_iter(peers.filter(|peer| peer.address.ip() == ip));
-    Some(neighbors[check.checked_rem(neighbors.len())?].id)
-}
-
 impl Forming {
-    /// The saved voters that keep this member from bootstrapping a group, because they may still be granting locks.
-    pub(super) fn awaited_saved_voters(&self, view: &View<'_>, locks: &Locks) -> Vec<MemberId> {
-        let saved = &self.saved_term;
-        let is_newer = |terms: &&VotedTerms| locks.term().is_none_or(|term| term.base < terms.rank().0);
-        let Some(terms) = saved.newest.as_ref().filter(is_newer) else { return Vec::new() };
-        // A bootstrap needs an answer from each live member, so that member really has the address.
-        let is_replaced =
-            |id| saved.records.get(&id).is_some_and(|r| self.exits.has_live_member_at(r.address));
-        let may_run = |id: &MemberId| {
-            !view.roster.is_live(*id) && !saved.has_exited(view, locks, *id) && !is_replaced(*id)
-        };
-        let missing = Vec::from_iter(saved.voters().into_iter().filter(may_run));
-        let waits = terms.may_continue(|id| missing.contains(&id), |id| saved.left.contains(&id))
-            && !view.config.locks.experiment_disables(LockRule::UnknownVoters)
-            && !view.config.locks.experiment_disables(LockRule::SavedVoters);
-        if waits { missing } else { Vec::new() }
-    }
-
-    /// The earlier voters that locks wait for: those that may be running, and with manual bootstrap those whose
-    /// directories have not returned.
-    pub fn awaited_earlier_voters(&self, view: &View<'_>, locks: &Locks) -> BTreeSet<MemberId> {
-        self.awaited_saved_voters(view, locks)
-            .into_iter()
-            .chain(self.missing_directories(view, locks))
-            .collect()
-    }
-
-    /// Whether a bootstrap must wait for saved voters. If so, looks for evidence of their exits.
-    pub(super) fn check_saved_voters(&mut self, cx: &mut Context<'_>) -> bool {
-        if !cx.locks.lacks_group_at(cx.at()) {
-            return false;
-        }
-        let awaited = self.awaited_saved_voters(&cx.view, cx.locks);
-        if awaited.is_empty() || self.presumes_seeds_dead(cx) {
-            return false;
-        }
-        if cx.now.mono >= self.saved_term.check_at {
-            self.saved_term.check_at = cx.now.mono + CHECK_INTERVAL;
-            self.saved_term.checks += 1;
-            self.look_for_saved_voters(cx, &awaited);
-        }
-        true
-    }
-
-    fn look_for_saved_voters(&self, cx: &mut Context<'_>, awaited: &[MemberId]) {
-        self.check_ports_of_voters(cx, awaited);
-        // The answers name the processes that have used a directory, and the voters that an operator gave up.
-        for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
-            self.report_saved_voters(cx, to, true);
-        }
-    }
-
-    /// Checks the ports of the voters on this machine, and has a peer on each other machine check those there.
-    fn check_ports_of_voters(&self, cx: &mut Context<'_>, awaited: &[MemberId]) {
-        let addresses = awaited.iter().filter_map(|id| Some(self.saved_term.record_of(*id)?.address));
-        let addresses = addresses.filter(|at| !at.ip().is_unspecified());
-        let (local, remote): (Vec<_>, Vec<_>) = addresses.partition(|at| trusts_refusal(&cx.view, *at));
-        for at in local {
-            let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
-            cx.actions.push(Action::CheckPorts(check));
-        }
-        // Closed ports count only on the voter's own machine, whose members may have no saved term.
-        for ip in BTreeSet::from_iter(remote.iter().map(SocketAddr::ip)) {
-            if let Some(to) = pick_neighbor(cx.view.roster, ip, self.saved_term.checks) {
-                self.report_saved_term(cx, to);
-            }
-        }
-    }
-
     /// Spreads what the directories prove, because one of them may be retired before the next lock request.
     pub(super) fn share_saved_term(&mut self, cx: &mut Context<'_>) {
-        self.saved_term.share_at = cx.now.mono + CHECK_INTERVAL;
+        self.saved_term.share_at = cx.now.mono + SHARING_INTERVAL;
         self.saved_term.sharing_rounds_left -= 1;
-        for to in cx.view.roster.pick_live(cx.rng, CHECK_FANOUT) {
+        for to in cx.view.roster.pick_live(cx.rng, SHARING_FANOUT) {
             self.report_saved_term(cx, to);
         }
     }
@@ -344,40 +264,5 @@ impl Forming {
             }
         };
         VoterNotes { terms: awaited.cloned(), voters: voters.into_iter().map(note).collect() }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::shared::member::{Generation, Incarnation, Member, Profile, Tags};
-    use crate::shared::record::RecordHasher;
-    use crate::time::{Now, Wall};
-
-    fn member(id: u8, host: u8) -> Member {
-        let profile = Profile {
-            name: Arc::from(id.to_string()),
-            generation: Generation(1),
-            id: MemberId(id.into()),
-            revision: 0,
-            address: SocketAddr::from(([10, 0, 0, host], id.into())),
-            tags: Tags::new(),
-        };
-        Member { profile: Arc::new(profile), incarnation: Incarnation(0), liveness: Liveness::Alive }
-    }
-
-    #[test]
-    fn repeated_checks_ask_every_peer_on_the_machine_and_no_other() {
-        let mut roster =
-            Roster::new(RecordHasher::new("test"), member(1, 1), 7, 64, Duration::from_secs(100));
-        for id in 2..=40 {
-            roster.merge(Now { mono: Mono(1_000), wall: Wall(1_000_000_000) }, &member(id, id % 10));
-        }
-        let pick = |host, check| pick_neighbor(&roster, IpAddr::from([10, 0, 0, host]), check);
-        let asked = BTreeSet::from_iter((0..3).filter_map(|check| pick(1, check)));
-        assert_eq!(asked, BTreeSet::from([11, 21, 31].map(MemberId)));
-        assert_eq!(pick(99, 0), None);
     }
 }

@@ -87,12 +87,10 @@ impl Gossip {
         if self.needs_manual_bootstrap() {
             return Some(BootstrapProblem::Manual);
         }
-        let is_stalled = self.locking.locks.is_bootstrap_stalled();
         if let Some(wait) = self.earlier_voters_wait() {
-            let needs_attention = is_stalled || wait.is_manual || self.locks_state().is_some();
-            return needs_attention.then_some(BootstrapProblem::EarlierVoters(wait));
+            return Some(BootstrapProblem::EarlierVoters(wait));
         }
-        if !is_stalled || self.locks_state().is_some() {
+        if !self.locking.locks.is_bootstrap_stalled() || self.locks_state().is_some() {
             return None;
         }
         self.describe_missing_voters().map(BootstrapProblem::NoQuorum)
@@ -101,6 +99,11 @@ impl Gossip {
     /// Whether this member's calls have waited for a group of voters for 10 s, and one did so in the last 10 s.
     pub fn has_stalled_call(&self, now: Now) -> bool {
         self.locking.locks.is_search_stalled(self.locking.clock(now))
+    }
+
+    /// Whether a wait for earlier voters has lasted longer than a restart of all members normally takes.
+    pub fn is_restart_overdue(&self, now: Now) -> bool {
+        self.forming.is_restart_overdue(self.locking.clock(now))
     }
 
     /// Whether this member may have missed updates (`U13`).

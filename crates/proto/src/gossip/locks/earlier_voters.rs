@@ -9,8 +9,6 @@ use crate::shared::member::MemberId;
 /// Why a member cannot bootstrap a group of voters after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EarlierVotersWait {
-    /// Whether bootstrap is manual, so that locks need the storage directories of the voters.
-    pub is_manual: bool,
     /// Sorted by name. Never empty.
     pub voters: Vec<EarlierVoter>,
     /// What else the bootstrap lacks, as text for the user.
@@ -23,22 +21,24 @@ pub struct EarlierVoter {
     pub name: Option<Arc<str>>,
     /// The name, and what tells the voter from a later process with that name.
     label: String,
+    /// It had no storage directory, so locks wait only for evidence of its exit.
+    pub is_diskless: bool,
 }
 
 impl EarlierVotersWait {
     /// Describes the wait for some of its voters.
     pub fn describe(&self, voters: &[EarlierVoter]) -> String {
-        let awaited = if self.is_manual {
-            "the storage directories of the last voters"
-        } else {
-            "the earlier voters, which may be running behind a partition"
+        let list = |is_diskless: bool, awaited: &str| {
+            let labels = voters.iter().filter(|voter| voter.is_diskless == is_diskless);
+            let labels = Vec::from_iter(labels.map(|voter| voter.label.as_str())).join(", ");
+            (!labels.is_empty()).then(|| format!("after a restart, locks wait for {awaited}: {labels}"))
         };
-        let labels = Vec::from_iter(voters.iter().map(|voter| voter.label.as_str())).join(", ");
-        let text = format!("after a restart, locks wait for {awaited}: {labels}");
-        match &self.missing_members {
-            Some(other_cause) => format!("{text}; {other_cause}"),
-            None => text,
-        }
+        let causes = [
+            list(false, "the storage directories of the last voters"),
+            list(true, "earlier voters without storage, which may be running behind a partition"),
+            self.missing_members.clone(),
+        ];
+        Vec::from_iter(causes.into_iter().flatten()).join("; ")
     }
 
     /// Whether `forceLeave` for each voter ends the wait. Otherwise only a recovery does.
@@ -54,7 +54,8 @@ impl EarlierVotersWait {
         let mut commands =
             Vec::from_iter(names.map(|name| format!("hearsay force-leave {}", quote_for_shell(name))));
         commands.dedup();
-        let copies = if self.is_manual { " (a copy of a directory does not count)" } else { "" };
+        let needs_directory = self.voters.iter().any(|voter| !voter.is_diskless);
+        let copies = if needs_directory { " (a copy of a directory does not count)" } else { "" };
         format!(
             "start or reconnect them first{copies}; if you have confirmed that they have stopped permanently, run `{}`",
             commands.join("; ")
@@ -87,26 +88,23 @@ impl Gossip {
 
     /// The wait for the voters from before a restart, if that is what keeps this member from having a group.
     pub(in crate::gossip) fn earlier_voters_wait(&self) -> Option<EarlierVotersWait> {
-        let is_manual = self.locking.locks.is_bootstrap_manual();
-        let awaited = self.with_view(|view| self.forming.awaited_earlier_voters(view, &self.locking.locks));
+        let awaited = self.with_view(|view| self.forming.missing_directories(view, &self.locking.locks));
         if awaited.is_empty() || !self.locking.locks.lacks_group() {
             return None;
         }
         // A member that knows a term needs no seeds (`L17`).
         let missing_members =
             if self.locks_term().is_none() { self.describe_missing_members() } else { None };
-        // With automatic bootstrap, the wait often ends once more members have arrived.
-        if missing_members.is_some() && !is_manual {
-            return None;
-        }
         let mut voters = Vec::from_iter(awaited.into_iter().map(|id| self.describe_earlier_voter(id)));
         voters.sort();
-        Some(EarlierVotersWait { is_manual, voters, missing_members })
+        Some(EarlierVotersWait { voters, missing_members })
     }
 
     fn describe_earlier_voter(&self, id: MemberId) -> EarlierVoter {
+        let is_diskless = self.locking.locks.is_diskless(id);
         let Some(record) = self.forming.record_of(id) else {
-            return EarlierVoter { name: None, label: "one that this member has no record of".to_owned() };
+            let label = "one that this member has no record of".to_owned();
+            return EarlierVoter { name: None, label, is_diskless };
         };
         let label = if !self.has_namesake(id, &record.name) {
             record.name.to_string()
@@ -115,7 +113,7 @@ impl Gossip {
         } else {
             format!("{} (an earlier process at {})", record.name, record.address)
         };
-        EarlierVoter { name: Some(record.name), label }
+        EarlierVoter { name: Some(record.name), label, is_diskless }
     }
 }
 

@@ -49,6 +49,7 @@ impl Gossip {
     pub(in crate::gossip) fn needs_manual_bootstrap(&self) -> bool {
         let locks = &self.locking.locks;
         locks.awaits_operator()
+            && locks.is_bootstrap_manual()
             && self.earlier_voters_wait().is_none()
             && !self.with_view(|view| self.forming.are_directories_back(view, locks))
     }
@@ -104,7 +105,8 @@ impl Gossip {
 
     /// Why this member has no group of voters yet.
     fn describe_missing_group(&self) -> String {
-        if let Some(text) = self.describe_missing_members().or_else(|| self.describe_dissenters()) {
+        let cause = self.describe_missing_members().or_else(|| self.describe_awaited_seeds());
+        if let Some(text) = cause.or_else(|| self.describe_dissenters()) {
             return text;
         }
         let mut text = self.describe_bootstrap_wait();
@@ -153,10 +155,31 @@ impl Gossip {
                  one since: {unseen}; remove them from seeds, or set locks.presumeDeadAfterMs"
             ));
         }
-        let when =
-            if self.locking.locks.has_saved_terms() { "after a restart" } else { "before the first lock" };
+        let locks = &self.locking.locks;
+        if let Some(text) = self.describe_awaited_seeds().filter(|_| !locks.has_saved_terms()) {
+            return Some(text);
+        }
+        let when = if locks.has_saved_terms() { "after a restart" } else { "before the first lock" };
         Some(format!(
             "{when}, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
+        ))
+    }
+
+    /// Names the seeds that keep this member from bootstrapping, where the next group needs all of them (`L17`).
+    fn describe_awaited_seeds(&self) -> Option<String> {
+        let missing = self.with_view(|view| self.forming.missing_seeds(view));
+        if missing.is_empty()
+            || !self.with_view(|view| self.forming.needs_all_seeds(view, &self.locking.locks))
+        {
+            return None;
+        }
+        let label = |seed: &String| match seed.parse().ok().and_then(|at| self.roster.name_at(at)) {
+            Some(name) => format!("{seed} ({name})"),
+            None => seed.clone(),
+        };
+        let missing = Vec::from_iter(missing.iter().map(label)).join(", ");
+        Some(format!(
+            "before the first lock, every seed must be a member; missing: {missing}; start them, or remove them from seeds"
         ))
     }
 
@@ -167,7 +190,7 @@ impl Gossip {
             return None;
         }
         Some(format!(
-            "before the first lock, every member must have seen more than half of its own seeds; not agreed yet: {names}"
+            "before the first lock, every member must see all of its own seeds; not agreed yet: {names}"
         ))
     }
 

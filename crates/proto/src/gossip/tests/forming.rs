@@ -197,7 +197,7 @@ fn a_waiting_seed_copies_the_state_of_the_cluster_that_finds_it() {
 #[test]
 fn a_member_agrees_to_no_bootstrap_that_its_own_seeds_forbid() {
     let mut world = hosts(4, false);
-    world.boot(&[0, 1], &[0, 1, 2]);
+    world.boot(&[0, 1], &[0, 1]);
     assert!(world.locks(0, secs(20)));
     world.cut.extend([(0, 2), (1, 2), (0, 3), (1, 3)]);
     world.boot(&[2], &[0, 1, 2]);
@@ -338,7 +338,7 @@ fn slow_a_survivor_waits_for_an_operator_if_bootstrap_is_manual() {
 fn slow_presume_dead_after_also_covers_a_voter_whose_address_was_taken() {
     let mut presuming = config();
     presuming.set("locks.presumeDeadAfterMs", "30000").unwrap();
-    assert!(reboot_coordinator(&presuming, 0, &[0, 1, 4]).locks(1, secs(50)));
+    assert!(reboot_coordinator(&presuming, 0, &[0, 1]).locks(1, secs(50)));
 }
 
 #[test]
@@ -470,6 +470,31 @@ fn cluster_with_storage() -> World {
     world
 }
 
+#[test]
+fn a_lone_process_on_loopback_waits_for_no_lease_after_a_restart_unless_a_peer_may_hold_one() {
+    let mut world = hosts(2, true);
+    for host in 0..2 {
+        world.hosts[host].address = SocketAddr::from(([127, 0, 0, 1], 7946 + host as u16));
+    }
+    let restarts_quickly = |world: &mut World| {
+        world.run(secs(1));
+        world.power_off(&[1]);
+        world.boot(&[0], &[]);
+        world.command(0, |g, now| g.lock(now, 3, secs(30))).unwrap();
+        world.run_until(secs(15), |world| world.hosts[0].gossip.locks_term().is_some());
+        let is_quick = world.locks(0, secs(1));
+        assert!(is_quick || world.locks(0, secs(10)));
+        is_quick
+    };
+    assert!((0..3).all(|_| restarts_quickly(&mut world)));
+    let mut script = config();
+    script.locks.declines_to_vote = true;
+    world.boot_with(1, script, world.seeds(&[0]));
+    let request = world.command(1, |g, now| g.lock(now, 2, secs(10))).unwrap();
+    assert!(world.is_granted(1, request));
+    assert_eq!([(); 2].map(|()| restarts_quickly(&mut world)), [false, true]);
+}
+
 /// Members with storage, all of which are seeds. All but the first have left.
 fn scaled_down(count: usize) -> World {
     let (mut world, all) = (hosts(count, true), Vec::from_iter(0..count));
@@ -501,7 +526,7 @@ fn the_last_member_says_that_its_other_seeds_could_have_a_group() {
     world.boot(&[1], &[0, 1]);
     assert!(!world.locks(1, secs(15)), "this member was not the last");
     let why = world.hosts[1].gossip.describe_missing_voters().unwrap();
-    assert!(why.starts_with("after a restart, more than half of the seeds"), "{why}");
+    assert!(why.contains("last voters: m0; after a restart, more than half of the seeds"), "{why}");
 }
 
 #[test]
@@ -587,7 +612,7 @@ fn a_member_that_moves_to_another_ip_address_of_its_machine_does_not_look_for_it
 }
 
 #[test]
-fn each_earlier_voter_that_an_error_names_can_be_given_up_although_the_first_ends_the_wait() {
+fn each_earlier_voter_that_an_error_names_must_be_given_up() {
     let mut world = cluster_with_storage();
     world.power_off(&[0, 1, 2]);
     world.boot(&[0], &[0]);
@@ -595,8 +620,9 @@ fn each_earlier_voter_that_an_error_names_can_be_given_up_although_the_first_end
     let why = world.hosts[0].gossip.describe_missing_quorum().unwrap();
     assert!(why.ends_with("`hearsay force-leave m1; hearsay force-leave m2`"), "{why}");
     world.command(0, |g, now| g.force_leave(now, "m1")).unwrap();
-    assert!(world.locks(0, secs(15)));
+    assert!(!world.locks(0, secs(15)));
     world.command(0, |g, now| g.force_leave(now, "m2")).unwrap();
+    assert!(world.locks(0, secs(15)));
     assert!(world.command(0, |g, now| g.force_leave(now, "m3")).is_err());
 }
 
@@ -691,9 +717,9 @@ fn the_error_tells_an_earlier_voter_from_its_namesake_and_names_a_command_that_w
     assert!(!world.locks(0, secs(15)));
     assert_eq!(
         world.hosts[0].gossip.describe_missing_quorum().unwrap(),
-        "after a restart, locks wait for the earlier voters, which may be running behind a partition: \
-         m2 (an earlier process at 10.0.0.3:7946); start or reconnect them first; if you have confirmed that they \
-         have stopped permanently, run `hearsay force-leave m2`"
+        "after a restart, locks wait for the storage directories of the last voters: m2 (an earlier process at \
+         10.0.0.3:7946); start or reconnect them first (a copy of a directory does not count); if you have confirmed \
+         that they have stopped permanently, run `hearsay force-leave m2`"
     );
     world.command(0, |g, now| g.force_leave(now, "m2")).unwrap();
     assert!(world.locks(0, secs(15)));
@@ -720,7 +746,11 @@ fn the_first_claim_after_a_restart_awaits_only_peers_that_had_not_left() {
 #[test]
 fn a_group_grants_nothing_if_a_sign_of_another_cluster_follows_its_bootstrap() {
     let mut world = hosts(3, false);
-    world.boot(&[1, 2], &[0, 1, 2]);
+    // Only an operator can bootstrap while a seed is missing.
+    let mut manual = config();
+    manual.locks.is_bootstrap_manual = true;
+    (1..3).for_each(|host| world.boot_with(host, manual.clone(), world.seeds(&[0, 1, 2])));
+    world.command(1, |g, now| g.permit_bootstrap(now, secs(20))).unwrap();
     let request = world.command(1, |g, now| g.lock(now, 1, secs(20))).unwrap();
     world.run(secs(3));
     assert!(world.hosts[1].gossip.locks_term().is_some());
@@ -741,7 +771,7 @@ fn locks_resume_when_the_only_voter_continues_under_a_new_id() {
     let mut declining = config();
     declining.locks.declines_to_vote = true;
     world.boot_with(2, declining, world.seeds(&[0]));
-    assert!(world.locks(0, secs(5)));
+    assert!(world.locks(0, secs(10)));
     let first_id = world.id(0);
     world.run(secs(10));
     world.cut.clear();
@@ -804,6 +834,10 @@ fn most_saved_hosts_restart_beside_one_with_a_wrong_clock() {
         world.boot(&[1], &[0, 1, 2]);
         world.run(secs(12));
         assert_eq!(world.readiness(), [true, true, false]);
+        assert!(!world.locks(0, secs(20)));
+        assert!(world.hosts[0].gossip.describe_missing_voters().unwrap().ends_with("last voters: m2"));
+        world.hosts[2].ahead_ms += MONTH_MS;
+        world.boot(&[2], &[0, 1, 2]);
         assert!(world.locks(0, secs(20)), "{:?}", world.hosts[0].gossip.describe_missing_voters());
     }
 }
@@ -828,7 +862,10 @@ fn most_seeds_start_without_storage_beside_one_with_a_wrong_clock() {
     world.boot(&[1], &[0, 1, 2]);
     world.run(secs(12));
     assert_eq!(world.readiness(), [true, true, false]);
-    assert!(world.locks(0, secs(20)) && !world.locks(2, secs(20)));
+    assert!(!world.locks(0, secs(20)), "that seed may be granting locks");
+    world.hosts[2].ahead_ms = MONTH_MS;
+    world.boot(&[2], &[0, 1, 2]);
+    assert!(world.locks(0, secs(20)));
 }
 
 #[test]
@@ -887,7 +924,7 @@ fn claims_wait_for_dns_while_the_directory_remembers_other_hosts() {
 fn members_that_meet_through_their_directories_notice_a_looping_seed() {
     let mut world = cluster_with_storage();
     (0..3).for_each(|host| world.boot_behind_balancer(host, host));
-    assert!(world.locks(0, secs(15)));
+    assert!(world.locks(0, secs(20)));
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn gets_a_lock(world: &mut World, host: usize) -> bool {
 }
 
 #[test]
-fn first_lock_does_not_wait_for_a_seed_that_has_left() {
+fn first_lock_waits_for_a_seed_that_has_left_until_it_is_removed_from_the_list() {
     let mut world = World::new();
     for name in ["a", "b"] {
         let host = world.add(name, 0);
@@ -51,6 +51,8 @@ fn first_lock_does_not_wait_for_a_seed_that_has_left() {
     world.run(secs(8));
     leave_and_stop(&mut world, 1);
     world.command(0, |g, now| g.refresh_seeds(now, seeds(2, |host| Ok(host == 0))));
+    assert!(!gets_a_lock(&mut world, 0), "it may have restarted during a DNS outage");
+    world.command(0, |g, now| g.refresh_seeds(now, seeds(1, |_| Ok(true))));
     assert!(gets_a_lock(&mut world, 0));
 }
 
@@ -80,9 +82,6 @@ fn first_lock_counts_a_seed_that_joined_after_the_member_was_ready() {
     world.add("b", 0);
     start(&mut world, 1, 2);
     world.run(secs(5));
-    // The host resolves the seed names again periodically.
-    world.command(0, |g, now| g.refresh_seeds(now, seeds(2, |_| Ok(true))));
-    leave_and_stop(&mut world, 1);
     assert!(gets_a_lock(&mut world, 0));
 }
 
@@ -102,6 +101,9 @@ fn a_majority_that_waits_for_the_state_of_a_dead_member_names_that_member() {
     }
     world.run(secs(2));
     (world.hosts[0].up, world.frame_delay) = (false, frame_delay);
+    for host in 1..4 {
+        world.command(host, |g, now| g.refresh_seeds(now, seeds(4, |_| Ok(true)).split_off(1)));
+    }
     world.run(secs(20));
     assert!(!gets_a_lock(&mut world, 1));
     let why = world.hosts[1].gossip.describe_missing_voters().unwrap();
@@ -120,7 +122,7 @@ fn lone_member_gets_no_lock_while_a_seed_has_never_been_seen() {
     leave_and_stop(&mut world, 1);
     assert!(!gets_a_lock(&mut world, 0));
     let missing = world.hosts[0].gossip.describe_missing_voters().unwrap();
-    assert!(missing.ends_with(&format!("not seen yet: {}", address(2))), "{missing}");
+    assert!(missing.contains(&format!("missing: {} (b), {};", address(1), address(2))), "{missing}");
 }
 
 /// A lock holder must see what earlier holders have replicated to all members that they could reach. So a

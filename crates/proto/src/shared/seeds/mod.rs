@@ -425,6 +425,15 @@ impl Seeds {
         seed.parse().is_ok_and(is_known) || former.any(|at| is_known(*at))
     }
 
+    /// Whether `seed` is a name that does not resolve now, and each of its last addresses has a live member.
+    pub fn last_listed_only_members(&self, seed: &str, roster: &Roster) -> bool {
+        let me = roster.me().address();
+        let is_member = |at: &SocketAddr| {
+            self.is_mine(me, &SeedAddress::new(*at)) || roster.live_profiles().any(|peer| peer.address == *at)
+        };
+        self.hosts.iter().any(|h| h.name == seed && !h.former.is_empty() && h.former.iter().all(is_member))
+    }
+
     /// Whether all seeds resolve, and only to this member's own addresses.
     pub fn resolve_only_to_me(&self, me: SocketAddr) -> bool {
         !self.has_unresolved() && !self.has_others(me)

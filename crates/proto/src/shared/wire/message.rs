@@ -697,7 +697,7 @@ messages! {
         101 "voter_record" VoterRecord(voter: VoterRecord),
         /// Precedes the answer to a member that searches for a group of voters after a restart (`L31`).
         102 "saved_term" SavedTerm(report: Box<SavedTerm>),
-        /// With manual bootstrap, reports which directories of the last voters have returned (`L33`).
+        /// Reports which directories of the last voters have returned (`L33`).
         103 "directories" Directories(report: Box<Directories>),
     }
 }

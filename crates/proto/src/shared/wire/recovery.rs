@@ -84,7 +84,7 @@ pub struct SavedTerm {
     pub left: Vec<MemberId>,
 }
 
-/// Whose storage directories must return before locks resume with manual bootstrap, and which have.
+/// Whose storage directories must return before locks resume, and which have.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Directories {
     /// The receiver should answer with its own report.

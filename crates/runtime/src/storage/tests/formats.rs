@@ -21,7 +21,7 @@ pub(super) fn vote(id: u64, number: u64, is_largest: bool) -> Write {
     let vote = LastVote { id, group: 6, number, accepted: is_largest };
     Write::Vote {
         directory: 1,
-        saved: Box::new(SavedVote { vote, terms: Some(VotedTerms { current, accepted }), has_left: false }),
+        saved: Box::new(SavedVote::new(vote, Some(VotedTerms { current, accepted }))),
     }
 }
 

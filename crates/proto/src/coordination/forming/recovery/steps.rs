@@ -38,9 +38,8 @@ impl Forming {
             peers.clear();
         }
         let mut own = self.report_among(cx, &peers, has_updates);
-        // The polled members report their saved terms, so only this member has the whole picture (`L31`).
-        if self.check_saved_voters(cx) || !self.missing_directories(&view, cx.locks).is_empty() {
-            let awaited = self.awaited_earlier_voters(&view, cx.locks);
+        let awaited = self.missing_directories(&view, cx.locks);
+        if !awaited.is_empty() {
             own.can_bootstrap = false;
             own.lost.extend(awaited.into_iter().map(|id| self.describe_lost(cx.locks, id, true)));
         }

@@ -1,5 +1,5 @@
-//! With manual bootstrap, locks resume once the storage directory of every last voter has returned (`L33`). Any later
-//! term would be in one of those directories. Addresses, closed ports and timeouts prove nothing here.
+//! Locks resume once the storage directory of every last voter has returned (`L33`). Any later term would be in one
+//! of those directories. Addresses, closed ports and timeouts cannot stand in for a directory.
 //!
 //! Members without a group gossip this table, so that each of them can name the missing voters.
 
@@ -45,6 +45,8 @@ pub(super) enum Report {
 struct Entry {
     needed_until: u64,
     is_given_up: bool,
+    /// The voter had no directory, and has exited (`L31`). Each member judges that for itself.
+    is_waived: bool,
     holder: Option<MemberId>,
     /// The send time of this member's last bootstrap request that the holder has answered with a report.
     confirmed_for: Time,
@@ -55,8 +57,12 @@ impl Entry {
         self.holder.filter(|id| roster.is_live(*id))
     }
 
+    fn is_awaited(&self) -> bool {
+        !self.is_given_up && !self.is_waived
+    }
+
     fn is_missing(&self, roster: &Roster) -> bool {
-        !self.is_given_up && self.live_holder(roster).is_none()
+        self.is_awaited() && self.live_holder(roster).is_none()
     }
 }
 
@@ -118,6 +124,17 @@ impl LastVoters {
         }
     }
 
+    /// Stops waiting for exactly the voters in `ids`.
+    fn waive(&mut self, ids: &[MemberId]) {
+        for (id, entry) in &mut self.voters {
+            entry.is_waived = !entry.is_given_up && ids.contains(id);
+        }
+    }
+
+    fn has_waived_voter(&self) -> bool {
+        self.voters.values().any(|entry| entry.is_waived)
+    }
+
     fn merge(&mut self, from: MemberId, report: &Directories, roster: &Roster) {
         self.add_decided(report.base);
         for voter in &report.voters {
@@ -125,7 +142,7 @@ impl LastVoters {
             if voter.is_given_up {
                 self.give_up(voter.id);
             }
-            if let Some(holder) = voter.holder {
+            if let Some(holder) = voter.holder.filter(|id| *id != roster.my_id()) {
                 self.add_holder(voter.id, holder, roster);
             }
             // Only the holder's own word counts as proof.
@@ -162,7 +179,7 @@ impl LastVoters {
     /// Whether a directory is missing, or has returned and will resume the group.
     fn can_hide_group(&self, roster: &Roster) -> bool {
         let has_storage = |id| roster.profile(id).is_some_and(|holder| holder.has_storage());
-        let mut awaited = self.voters.values().filter(|entry| !entry.is_given_up);
+        let mut awaited = self.voters.values().filter(|entry| entry.is_awaited());
         let will_resume =
             self.are_all_back(roster) && awaited.any(|entry| entry.holder.is_some_and(has_storage));
         will_resume || self.voters.values().any(|entry| entry.is_missing(roster))
@@ -172,10 +189,10 @@ impl LastVoters {
     /// so that it is found if they all return again.
     fn resumption(&self, has_storage: bool, roster: &Roster) -> Option<Resumption> {
         let me = roster.my_id();
-        let awaited = || self.voters.values().filter(|entry| !entry.is_given_up);
+        let awaited = || self.voters.values().filter(|entry| entry.is_awaited());
         let holds_directory = has_storage && awaited().any(|entry| entry.holder == Some(me));
-        let are_all_given_up = awaited().next().is_none();
-        if !self.are_all_back(roster) || !holds_directory && !are_all_given_up {
+        let awaits_none = awaited().next().is_none();
+        if !self.are_all_back(roster) || !holds_directory && !awaits_none {
             return None;
         }
         let holders = awaited().filter_map(|entry| Some((entry.holder?, entry.confirmed_for)));
@@ -183,6 +200,7 @@ impl LastVoters {
         Some(Resumption {
             holders: holders.filter(|(id, _)| *id != me).collect(),
             base_max: needed_until.saturating_add(1),
+            needs_all_seeds: self.has_waived_voter(),
         })
     }
 }

@@ -8,10 +8,11 @@ use hearsay_locks::types::LockRule;
 use hearsay_locks::{Locks, Resumption};
 
 use super::{LastVoters, Report};
+use crate::coordination::forming::first_lock::trusts_refusal;
 use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::{BOOTSTRAPS_MANUALLY, MemberId};
 use crate::shared::output::SeedCheck;
-use crate::shared::wire::{Directories, Message};
+use crate::shared::wire::{Directories, Message, ProcessRecord};
 use crate::time::Mono;
 
 /// The interval between polls. It grows to 8 s while nothing changes.
@@ -21,25 +22,23 @@ const POLL_FANOUT: usize = 3;
 /// After this many polls without news, a restart is probably no longer in progress.
 const SETTLED_POLLS: u32 = 3;
 
-/// Whether this member takes part in the wait for directories. Without the option, it must know of one (`L34`).
+/// Whether this member takes part in the wait for directories. It must have one, or know of one.
 pub(in crate::coordination::forming) fn uses_directories(view: &View<'_>, locks: &Locks) -> bool {
-    view.config.locks.is_bootstrap_manual || locks.knows_manual_directory()
+    view.config.locks.is_bootstrap_manual || locks.has_storage() || locks.knows_voter_directory()
 }
 
 fn needs_directories(view: &View<'_>, locks: &Locks) -> bool {
     uses_directories(view, locks) && locks.lacks_group()
 }
 
-/// Tells the locks whether the peer `id` has manual bootstrap.
+/// Tells the locks whether the peer `id` has manual bootstrap, and a storage directory.
 pub(in crate::coordination::forming) fn report_bootstrap_mode(cx: &mut Context<'_>, id: MemberId) {
     let roster = cx.view.roster;
     let Some(peer) = roster.profile(id).filter(|_| id != roster.my_id()) else { return };
     if peer.revision & BOOTSTRAPS_MANUALLY != 0 {
         cx.locks.record_manual_peer(id);
-        if peer.has_storage() && roster.is_live(id) {
-            cx.locks.record_manual_directory();
-        }
     }
+    cx.locks.record_peer_storage(id, peer.has_storage());
 }
 
 impl Forming {
@@ -47,7 +46,7 @@ impl Forming {
     /// with a directory.
     fn knows_last_voters(&self, locks: &Locks) -> bool {
         let knows_term = locks.term().is_some() || self.saved_term.newest().is_some();
-        let knows_directory = locks.has_storage() || locks.knows_manual_directory();
+        let knows_directory = locks.has_storage() || locks.knows_voter_directory();
         knows_directory && knows_term || !self.last_voters.voters.is_empty()
     }
 
@@ -67,14 +66,41 @@ impl Forming {
         for id in complete.map(|instance| instance.vote.id).chain([me]) {
             self.last_voters.add_holder(id, me, cx.view.roster);
         }
+        let waived =
+            Vec::from_iter(self.last_voters.voters.keys().copied().filter(|id| self.may_waive(cx, *id)));
+        self.last_voters.waive(&waived);
+    }
+
+    /// Whether the last voter `id` had no directory, and has exited. Every seed must then agree to the next group, as
+    /// in a cluster without storage (`L31`). Manual bootstrap never relies on the seeds.
+    fn may_waive(&self, cx: &Context<'_>, id: MemberId) -> bool {
+        let is_replaced = |record: ProcessRecord| self.exits.has_live_member_at(record.address);
+        cx.locks.is_diskless(id)
+            && !cx.locks.is_bootstrap_manual()
+            && !cx.view.roster.is_live(id)
+            && (self.saved_term.has_exited(&cx.view, cx.locks, id)
+                || self.record_of(id).is_some_and(is_replaced))
+    }
+
+    /// Checks the ports of the missing voters on this machine. Only another member may know which had no directory.
+    fn check_ports_of_missing(&self, cx: &mut Context<'_>) {
+        let missing = self.last_voters.missing(cx.view.roster);
+        for at in missing.into_iter().filter_map(|id| Some(self.record_of(id)?.address)) {
+            if !at.ip().is_unspecified() && trusts_refusal(&cx.view, at) {
+                let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
+                cx.actions.push(Action::CheckPorts(check));
+            }
+        }
+    }
+
+    /// Whether the next group needs every seed: there are no last voters, or one of them had no directory.
+    pub fn needs_all_seeds(&self, view: &View<'_>, locks: &Locks) -> bool {
+        !locks.is_bootstrap_manual()
+            && (!self.are_directories_back(view, locks) || self.last_voters.has_waived_voter())
     }
 
     /// The last voters whose directories locks wait for.
-    pub(in crate::coordination::forming) fn missing_directories(
-        &self,
-        view: &View<'_>,
-        locks: &Locks,
-    ) -> Vec<MemberId> {
+    pub fn missing_directories(&self, view: &View<'_>, locks: &Locks) -> Vec<MemberId> {
         if needs_directories(view, locks) { self.last_voters.missing(view.roster) } else { Vec::new() }
     }
 
@@ -83,11 +109,12 @@ impl Forming {
         needs_directories(view, locks) && self.last_voters.are_all_back(view.roster)
     }
 
-    /// Whether an operator's bootstrap could create a group beside that of the last voters, or beside the one that
-    /// their directories resume (`L34`).
+    /// Whether any other bootstrap could create a group beside that of the last voters, or beside the one that their
+    /// directories resume.
     pub fn must_resume(&self, view: &View<'_>, locks: &Locks) -> bool {
         needs_directories(view, locks)
             && !view.config.locks.experiment_disables(LockRule::MustResume)
+            && !view.config.locks.experiment_disables(LockRule::SavedVoters)
             && self.last_voters.can_hide_group(view.roster)
     }
 
@@ -139,6 +166,7 @@ impl Forming {
             cx.locks.request_seed_check(cx.at());
         }
         self.update_locks(cx);
+        self.check_ports_of_missing(cx);
         let mut unnamed = self.last_voters.missing(cx.view.roster);
         unnamed.retain(|id| self.record_of(*id).is_none());
         for to in cx.view.roster.pick_live(cx.rng, POLL_FANOUT) {
@@ -162,16 +190,16 @@ impl Forming {
         }
     }
 
-    /// Passes manual bootstrap to a member that is about to learn the term, and may never meet its voters (`L34`).
+    /// Tells a member that is about to learn the term that its voters have directories. It may never meet them.
     pub(in crate::coordination::forming) fn introduce_directories(&self, cx: &mut Context<'_>, to: MemberId) {
-        if cx.locks.knows_manual_directory() && cx.locks.term().is_some() && !cx.locks.can_decide() {
+        if cx.locks.knows_voter_directory() && cx.locks.term().is_some() && !cx.locks.can_decide() {
             let report = Box::new(LastVoters::default().report(Report::Reply));
             cx.actions.push(Action::Send { to, message: Message::Directories(report) });
         }
     }
 
     pub fn handle_directories(&mut self, cx: &mut Context<'_>, from: MemberId, report: &Directories) {
-        cx.locks.record_manual_directory();
+        cx.locks.record_directory_report();
         if !uses_directories(&cx.view, cx.locks) || !cx.locks.lacks_group_at(cx.at()) {
             return;
         }
@@ -184,10 +212,15 @@ impl Forming {
         }
     }
 
-    /// Only in experiments that disable a rule: lets addresses and closed ports stand in for directories.
+    /// Only in experiments that disable a rule: lets a majority, addresses or closed ports stand in for directories.
     fn try_weak_evidence(&mut self, cx: &mut Context<'_>) {
         let (config, me) = (&cx.view.config.locks, cx.view.roster.me().address());
-        for id in self.last_voters.missing(cx.view.roster) {
+        let missing = self.last_voters.missing(cx.view.roster);
+        let are_most_back = missing.len() * 2 < self.last_voters.voters.len();
+        for id in missing {
+            if are_most_back && config.experiment_disables(LockRule::EveryDirectory) {
+                self.give_up_last_voter(cx, id);
+            }
             let Some(at) = self.record_of(id).map(|record| record.address) else { continue };
             if config.experiment_disables(LockRule::AddressesProveNothing)
                 && (at == me || self.exits.has_live_member_at(at))
