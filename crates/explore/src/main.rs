@@ -14,7 +14,7 @@ const USAGE: &str =
                        [--keep-names] [--expect 1] [--idle] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
                        [--kinds kill,leave,power-off,pause,partition,start,new-key,misroute,bootstrap,heal]
                        [--without RULE] [--fixed-size] [--manual] [--visitor job|votes,storage,late]
-                       [--run KIND:HOST+HOST:SECONDS,...]
+                       [--diskless N] [--run KIND:HOST+HOST:SECONDS,...]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
 const MACHINES_MAX: usize = 16;
@@ -123,6 +123,9 @@ fn parse_forming(
             "--form" => deployment.form = named(&forming::SeedForm::ALL, &value()?)?,
             "--expect" => deployment.expect = number(value()?, HOSTS_MAX)?,
             "--storage" => deployment.has_storage = true,
+            "--diskless" => {
+                (deployment.diskless, deployment.has_storage) = (number(value()?, HOSTS_MAX)?, true)
+            }
             "--manual" => (deployment.is_manual, deployment.has_storage) = (true, true),
             "--visitor" => deployment.visitor = Some(parse_visitor(&value()?)?),
             "--fixed-size" => deployment.states_size = true,
@@ -143,10 +146,8 @@ fn parse_forming(
     if deployment.seeds > Some(deployment.hosts) || deployment.expect > deployment.hosts {
         return Err("--seeds and --expect must be from 1 to --hosts".to_owned());
     }
-    if deployment.visitor.is_some()
-        && (!deployment.is_manual || deployment.hosts < 2 || deployment.seeds.is_some())
-    {
-        return Err("--visitor needs --manual and at least two hosts, and excludes --seeds".to_owned());
+    if deployment.visitor.is_some() && (deployment.hosts < 2 || deployment.seeds.is_some()) {
+        return Err("--visitor needs at least two hosts, and excludes --seeds".to_owned());
     }
     if steps.len() > STEPS_MAX || steps.iter().flat_map(|step| &step.hosts).any(|at| *at >= deployment.hosts)
     {
@@ -158,7 +159,7 @@ fn parse_forming(
 /// Returns whether the outcome is the expected one.
 fn search_forming((mut bounds, steps): (forming::Bounds, Vec<forming::Step>)) -> bool {
     let outcome = if steps.is_empty() { bounds.search() } else { bounds.replay(&steps) };
-    let forming::Outcome { runs, documented_splits, documented_outages, violations } = outcome;
+    let forming::Outcome { runs, documented_splits, documented_outages, violations, .. } = outcome;
     for found in &violations {
         println!("'{}' is violated:\n{}\n", found.property, found.trace.join("\n"));
     }

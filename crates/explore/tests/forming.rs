@@ -93,13 +93,32 @@ fn two_hosts_need_no_operator_after_any_two_faults() {
 }
 
 #[test]
-fn seeds_that_restart_in_a_partition_form_a_second_group_unless_they_expect_all_members() {
-    let splits = |expect| {
-        let deployment = Deployment { expect, ..Deployment::default() };
-        assert_holds(&bounds(deployment, 2, &[Partition, Start], &[9]), 200).documented_splits
-    };
-    assert!(splits(1) > 0);
-    assert_eq!(splits(3), 0);
+fn servers_that_restart_in_a_partition_form_no_second_group_with_disks_without_or_mixed() {
+    let restarts = |deployment| bounds(deployment, 2, &[Partition, Start], &[1, 32]);
+    let [diskless, disks] = [three(Addresses), with_storage(three(Addresses))];
+    for deployment in
+        [diskless, disks, Deployment { diskless: 1, ..disks }, Deployment { diskless: 2, ..disks }]
+    {
+        let outcome = assert_holds(&restarts(deployment), 400);
+        assert_eq!((outcome.documented_splits, outcome.needless_groups), (0, 0), "{deployment:?}");
+    }
+    for (rule, deployment) in [(LockRule::EverySeed, diskless), (LockRule::EveryDirectory, disks)] {
+        let outcome = restarts(Deployment { without: Some(rule), ..deployment }).search();
+        assert_eq!(
+            outcome.violations.first().map(|violation| violation.property),
+            Some("one group"),
+            "{rule:?}"
+        );
+    }
+}
+
+#[test]
+fn seeds_that_restart_apart_from_a_voter_that_is_no_seed_form_a_second_group_only_without_disks() {
+    let splits =
+        |deployment| assert_holds(&bounds(deployment, 2, &[Partition, Start], &[32]), 200).documented_splits;
+    assert!(splits(one_seed()) > 0);
+    assert_eq!(splits(with_storage(one_seed())), 0);
+    assert_eq!(splits(Deployment { diskless: 2, ..with_storage(one_seed()) }), 0);
 }
 
 #[test]
@@ -112,25 +131,29 @@ fn a_sole_seed_that_restarts_from_disk_in_a_partition_forms_no_group() {
         assert!(outcome.violations.is_empty() && outcome.documented_splits == 0, "{outcome:#?}");
         // If it ignores its saved term, only `bootstrapExpect` stops it.
         let outcome =
-            one_fault(Deployment { without: Some(LockRule::UnknownVoters), ..deployment }).replay(&steps);
+            one_fault(Deployment { without: Some(LockRule::SavedVoters), ..deployment }).replay(&steps);
         assert_eq!(outcome.violations.is_empty(), expect == 2);
     }
 }
 
 #[test]
 fn the_search_finds_a_second_group_if_members_agree_against_their_own_seeds() {
-    assert_needed(LockRule::OwnCensus, "one group", bounds(three(Unequal), 2, &[Partition, Start], &[9]));
+    assert_needed(LockRule::OwnCensus, "one group", bounds(three(Unequal), 2, &[Partition, Start], &[1, 32]));
 }
 
 #[test]
 fn the_search_finds_a_second_group_if_a_rebooted_seed_is_not_pinged() {
-    let bounds = Bounds { is_idle: true, ..bounds(one_seed(), 1, &[PowerOff], &[3, 4, 5, 6]) };
-    assert_needed(LockRule::SilentSeeds, "one group", bounds);
+    let groups = |without| {
+        let bounds = bounds(Deployment { without, ..one_seed() }, 1, &[PowerOff], &[3, 4, 5, 6]);
+        Bounds { is_idle: true, ..bounds }.search().needless_groups
+    };
+    assert_eq!(groups(None), 0);
+    assert!(groups(Some(LockRule::SilentSeeds)) > 0);
 }
 
 #[test]
 fn the_search_finds_a_second_group_if_a_rejected_key_is_ignored() {
-    assert_needed(LockRule::Signs, "one group", bounds(three(Addresses), 1, &[NewKey], &[32]));
+    assert_needed(LockRule::Signs, "one group", bounds(three(VirtualIp), 1, &[NewKey], &[32]));
 }
 
 #[test]
@@ -172,25 +195,6 @@ fn a_survivor_that_trusted_any_reboot_would_grant_beside_newer_voters() {
     for (expect, states_size) in [(1, false), (2, false), (1, true)] {
         let deployment = Deployment { seeds: Some(2), expect, states_size, ..Deployment::default() };
         assert_run_needs(LockRule::NoRoom, deployment, &steps);
-    }
-}
-
-#[test]
-fn a_last_voter_that_trusted_its_directory_would_grant_beside_the_other_seeds() {
-    let steps: [(Fault, &[usize], u64); 6] = [
-        (Leave, &[1, 2], 9),
-        (Kill, &[0], 0),
-        (Wipe, &[1, 2], 0),
-        (Start, &[1, 2], 32),
-        (Partition, &[0], 0),
-        (Start, &[0], 32),
-    ];
-    for expect in [1, 2] {
-        assert_run_needs(
-            LockRule::NoRoom,
-            with_storage(Deployment { expect, ..Deployment::default() }),
-            &steps,
-        );
     }
 }
 
@@ -257,30 +261,24 @@ fn with_manual_bootstrap_no_fault_causes_a_second_group_or_needs_an_operator() {
     }
 }
 
-/// Two servers and a visitor.
-fn visited(visitor: Visitor) -> Deployment {
-    Deployment { visitor: Some(visitor), ..manual(three(Addresses)) }
+/// Two servers with storage, and a visitor.
+fn visited(visitor: Visitor, is_manual: bool) -> Deployment {
+    Deployment { visitor: Some(visitor), is_manual, ..with_storage(three(Addresses)) }
 }
 
 /// Set `HEARSAY_FULL_SWEEP` to search every pair of faults.
 #[test]
-fn with_manual_bootstrap_no_visitor_causes_a_second_group_and_no_job_needs_an_operator() {
+fn with_storage_no_visitor_causes_a_second_group_and_no_job_needs_an_operator() {
     let faults = if std::env::var_os("HEARSAY_FULL_SWEEP").is_some() { 2 } else { 1 };
     let kinds = [Kill, Leave, PowerOff, Pause, Partition, Start, Bootstrap, Heal];
-    for traits in 0..8 {
+    for traits in 0..16 {
         let visitor =
             Visitor { votes: traits & 1 != 0, has_storage: traits & 2 != 0, joins_late: traits & 4 != 0 };
-        let outcome = assert_holds(&bounds(visited(visitor), faults, &kinds, &[2, 32]), 30);
+        let outcome = assert_holds(&bounds(visited(visitor, traits & 8 != 0), faults, &kinds, &[2, 32]), 30);
         println!("{visitor:?}: {} runs, {} need an operator", outcome.runs, outcome.documented_outages);
         assert_eq!(outcome.documented_splits, 0);
         assert!(visitor.votes && !visitor.has_storage || outcome.documented_outages == 0);
     }
-}
-
-#[test]
-fn the_search_finds_a_second_group_if_a_job_keeps_automatic_bootstrap() {
-    let steps: [(Fault, &[usize], u64); 3] = [(Kill, &[0, 1], 1), (Partition, &[2], 0), (Start, &[0, 1], 32)];
-    assert_run_needs(LockRule::ManualPeers, visited(Visitor::default()), &steps);
 }
 
 #[test]
@@ -297,11 +295,11 @@ const HIDDEN_SUCCESSOR: [(Fault, &[usize], u64); 5] =
 #[test]
 fn the_search_finds_a_second_group_if_a_closed_port_counts_as_a_directory() {
     let steps = [&HIDDEN_SUCCESSOR[..], &[(Start, &[0], 32)]].concat();
-    assert_run_needs(LockRule::PortsProveNothing, manual(one_seed()), &steps);
+    assert_run_needs(LockRule::PortsProveNothing, with_storage(one_seed()), &steps);
 }
 
 #[test]
 fn the_search_finds_a_second_group_if_an_address_counts_as_a_directory() {
     let steps = [&HIDDEN_SUCCESSOR[..], &[(Wipe, &[1], 0), (Start, &[0, 1], 32)]].concat();
-    assert_run_needs(LockRule::AddressesProveNothing, manual(three(Addresses)), &steps);
+    assert_run_needs(LockRule::AddressesProveNothing, with_storage(three(Addresses)), &steps);
 }

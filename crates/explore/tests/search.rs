@@ -55,6 +55,8 @@ fn the_search_notices_each_safety_rule_that_is_switched_off() {
     for rule in [LockRule::Lease, LockRule::Collect, LockRule::OwnLocksExpireFirst] {
         assert_eq!(violated(rule, Bounds::default()), Some("one holder"), "{rule:?}");
     }
+    assert_eq!(violated(LockRule::EverySeed, Bounds::default()), Some("one holder"));
+    assert_eq!(violated(LockRule::EveryDirectory, recovery()), Some("one holder"));
     assert_eq!(violated(LockRule::Tokens, Bounds::default()), Some("tokens increase"));
     let bounds =
         Bounds { members: 2, joins: 1, faults: 3, kinds: vec![Partition, Kill], ..Bounds::default() };

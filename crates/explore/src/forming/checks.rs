@@ -9,7 +9,7 @@ use hearsay_proto::time::Mono;
 
 use super::cluster::{Cluster, EPOCH_MS};
 use super::deployment::SeedForm;
-use super::process::Process;
+use super::process::{Disk, Process};
 use crate::knowledge::knew_running_voters;
 
 /// `docs/reference/guarantees.md` assumes that "running members reach restarted seeds within about a second".
@@ -28,8 +28,6 @@ struct Group {
     founders: Vec<MemberId>,
     /// It was bootstrapped beside another group, in a case that the guarantees allow.
     is_documented_split: bool,
-    /// In that case, the other group may also grant locks. Otherwise its voters run, but are too few.
-    may_have_granting_rival: bool,
     /// The fencing token and the holder of its latest grant.
     last_grant: Option<(u64, MemberId)>,
 }
@@ -40,6 +38,9 @@ pub(super) struct Checks {
     pub violated: Option<&'static str>,
     /// The run has ended without a quorum, in a case that the guarantees leave to an operator.
     pub has_documented_outage: bool,
+    /// A group has begun beside running voters, in a case that the guarantees do not allow. Only its wait for old leases
+    /// may then prevent a second holder.
+    pub has_needless_group: bool,
     groups: BTreeMap<u64, Group>,
     /// When a partition or pause between two hosts last ended.
     healed_at: BTreeMap<(usize, usize), Mono>,
@@ -51,8 +52,6 @@ pub(super) struct Checks {
     removed: BTreeSet<usize>,
     /// The term that each process knew before its latest input.
     learned: BTreeMap<MemberId, Term>,
-    /// The processes that have left gracefully.
-    left: BTreeSet<MemberId>,
 }
 
 impl Checks {
@@ -83,7 +82,6 @@ impl Cluster {
     /// Notes which hosts cannot see that the process on `at` exits now.
     pub(super) fn record_exit(&mut self, at: usize, is_power_off: bool) {
         let Some(id) = self.hosts[at].process.as_ref().map(|process| process.me.id) else { return };
-        self.checks.left.extend(self.hosts[at].process.iter().filter(|p| p.is_leaving).map(|_| id));
         for (other, host) in self.hosts.iter().enumerate() {
             if is_power_off || host.side != self.hosts[at].side || host.paused_at.is_some() {
                 self.checks.missed_exits.insert((other, id));
@@ -134,21 +132,11 @@ impl Cluster {
                 .map(|(host, other)| (host, other.me.id))
                 .filter(|(_, id)| process.roster.is_live(*id))
                 .unzip();
-            let has_crashed = |id| !self.is_running(id) && !self.checks.left.contains(&id);
-            let was_seen =
-                |id| self.rivals(term.group).any(|(at, ..)| !self.checks.missed_exits.contains(&(at, id)));
-            let is_documented_split = self.is_documented_split(&term, &hosts, has_crashed);
-            let may_have_granting_rival =
-                self.is_documented_split(&term, &hosts, |id| has_crashed(id) && was_seen(id));
+            let is_documented_split = self.is_documented_split(&term, &hosts);
+            let has_rival = self.rivals(term.group).any(|(at, ..)| !hosts.contains(&at));
+            self.checks.has_needless_group |= has_rival && !is_documented_split;
             let number = self.checks.groups.len() + 1;
-            let group = Group {
-                number,
-                term: term.clone(),
-                founders,
-                is_documented_split,
-                may_have_granting_rival,
-                last_grant: None,
-            };
+            let group = Group { number, term: term.clone(), founders, is_documented_split, last_grant: None };
             self.checks.groups.insert(term.group, group);
         }
         let Some(group) = self.checks.groups.get_mut(&term.group) else { return };
@@ -200,27 +188,30 @@ impl Cluster {
             && seeds.any(|id| !self.is_running(*id) && !process.knows_of_exit(*id) && is_undetected(id))
     }
 
-    /// Whether "One group of voters" in `docs/reference/guarantees.md` allows a second group, because most seeds restarted out
-    /// of reach of the other side, and could not know of its voters. Manual bootstrap has no such exception.
-    fn is_documented_split(
-        &self,
-        term: &Term,
-        founders: &[usize],
-        has_crashed: impl Fn(MemberId) -> bool,
-    ) -> bool {
-        if self.deployment.is_manual {
+    /// Whether "One group of voters" in `docs/reference/guarantees.md` allows a second group: a voter without storage or
+    /// the loss of all directories hides voters that are no seeds, and out of reach.
+    fn is_documented_split(&self, term: &Term, founders: &[usize]) -> bool {
+        let processes = || founders.iter().filter_map(|at| self.hosts[*at].process.as_ref());
+        let saved =
+            || processes().flat_map(|p| &p.disk).flat_map(Disk::terms).filter(|t| t.group != term.group);
+        if self.deployment.is_manual || saved().next().is_some() && !self.deployment.has_diskless_voters() {
             return false;
         }
         let hidden_hosts = self.hidden_hosts(term, founders);
-        let mut rivals = self.rivals(term.group).filter(|(at, ..)| !founders.contains(at)).peekable();
-        let processes = || founders.iter().filter_map(|at| self.hosts[*at].process.as_ref());
+        let rivals =
+            Vec::from_iter(self.rivals(term.group).map(|(at, ..)| at).filter(|at| !founders.contains(at)));
+        let is_unlisted = |at: &usize| founders.iter().all(|founder| !self.lists(*founder, *at));
         let were_informed = knew_running_voters(
             processes().filter_map(|process| self.checks.learned.get(&process.me.id)),
-            processes().flat_map(|p| &p.disk).flat_map(|disk| disk.terms()).filter(|t| t.group != term.group),
+            saved(),
             |id| self.is_running(id) && processes().all(|founder| founder.me.id != id),
-            has_crashed,
         );
-        rivals.peek().is_some() && rivals.all(|(at, ..)| hidden_hosts.contains(&at)) && !were_informed
+        rivals.iter().any(is_unlisted) && rivals.iter().all(|at| hidden_hosts.contains(at)) && !were_informed
+    }
+
+    /// Whether the process on `at` is one of the seeds of `host`. A virtual IP is one seed, whichever backend answers.
+    fn lists(&self, host: usize, at: usize) -> bool {
+        self.deployment.form != SeedForm::VirtualIp && self.deployment.seeds_of(host).contains(&at)
     }
 
     /// Checks "one group": while a member is granted the lock, no voter of another group runs, no other member holds
@@ -232,15 +223,14 @@ impl Cluster {
         };
         let younger = |other: u64| self.checks.groups.get(&mine.max(other)).filter(|_| other != mine);
         let is_allowed = |other: u64| younger(other).is_some_and(|group| group.is_documented_split);
-        let may_grant = |other: u64| younger(other).is_some_and(|group| group.may_have_granting_rival);
         // A voter that has agreed to replace its group may not have heard of the new one yet.
         let has_agreed = |id, other| other < mine && younger(other).is_some_and(|g| g.founders.contains(&id));
         let voter =
             self.rivals(mine).find(|(_, p, other)| !is_allowed(*other) && !has_agreed(p.me.id, *other));
         let holder = self
             .processes()
-            .find(|(host, p)| *host != at && p.holds_lock(self.now) && !may_grant(group_of(p)));
-        let groups = self.checks.groups.iter().filter(|(group, _)| !may_grant(**group));
+            .find(|(host, p)| *host != at && p.holds_lock(self.now) && !is_allowed(group_of(p)));
+        let groups = self.checks.groups.iter().filter(|(group, _)| !is_allowed(**group));
         let higher = groups.filter_map(|(_, group)| group.last_grant).find(|(earlier, _)| *earlier >= token);
         let problem = match (holder, voter, higher) {
             (Some((host, _)), ..) => format!("{} holds it", self.label_of_host(host)),
@@ -314,7 +304,10 @@ impl Cluster {
         let are_all_back = self.deployment.states_size
             && self.deployment.form != SeedForm::Name
             && self.processes().count() == self.hosts.len();
-        !self.deployment.has_storage && !are_all_back && self.processes().any(is_lost)
+        self.deployment.has_diskless_voters()
+            && self.deployment.visitor.is_none()
+            && !are_all_back
+            && self.processes().any(is_lost)
     }
 
     /// Whether locks wait for a visitor that has voted and exited. It has no directory, so the manual leaves

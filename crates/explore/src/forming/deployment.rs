@@ -31,7 +31,7 @@ impl SeedForm {
     ];
 }
 
-/// A member with automatic bootstrap beside servers with manual bootstrap, such as a script or `hearsay lock`.
+/// A member with default options that is no seed, such as a script or `hearsay lock`.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Visitor {
     pub votes: bool,
@@ -48,6 +48,8 @@ pub struct Deployment {
     pub seeds: Option<usize>,
     pub form: SeedForm,
     pub has_storage: bool,
+    /// How many servers, from the last, lack storage although the others have it.
+    pub diskless: usize,
     /// A restarted process has the name of its predecessor. With storage, it always has.
     pub keeps_names: bool,
     /// The option `bootstrapExpect`.
@@ -56,7 +58,7 @@ pub struct Deployment {
     pub states_size: bool,
     /// The option `locks.bootstrap` is `'manual'`, and an operator bootstraps the first group. Set `has_storage` too.
     pub is_manual: bool,
-    /// With manual bootstrap, makes the last host a visitor, which is no seed.
+    /// Makes the last host a visitor.
     pub visitor: Option<Visitor>,
     /// A protocol rule to switch off.
     pub without: Option<LockRule>,
@@ -69,6 +71,7 @@ impl Default for Deployment {
             seeds: None,
             form: SeedForm::Addresses,
             has_storage: false,
+            diskless: 0,
             keeps_names: false,
             expect: 1,
             states_size: false,
@@ -90,7 +93,14 @@ impl Deployment {
     }
 
     pub(super) fn has_storage_on(&self, host: usize) -> bool {
-        self.visitor_on(host).map_or(self.has_storage, |visitor| visitor.has_storage)
+        let server_has_storage = self.has_storage && host + self.diskless < self.servers();
+        self.visitor_on(host).map_or(server_has_storage, |visitor| visitor.has_storage)
+    }
+
+    /// Whether a member without storage offers to vote.
+    pub(super) fn has_diskless_voters(&self) -> bool {
+        let votes = |host| self.visitor_on(host).is_none_or(|visitor| visitor.votes);
+        (0..self.hosts).any(|host| votes(host) && !self.has_storage_on(host))
     }
 
     /// The hosts to which the seeds of `host` lead.
@@ -101,14 +111,19 @@ impl Deployment {
         }
     }
 
-    /// Whether the manual lets new processes on `hosts` form a cluster. They must include more than half of each
-    /// one's seeds, where a virtual IP is a single seed. Without storage, they must also be as many as they expect.
+    /// Whether the manual lets new processes on `hosts` form a cluster. They must include all of each one's seeds,
+    /// where a virtual IP is a single seed, and be as many as they expect. With storage, most seeds are enough.
     pub(super) fn can_form(&self, hosts: &[usize]) -> bool {
-        hosts.len() >= if self.has_storage { 1 } else { self.expect }
+        let has_storage = self.has_storage && self.diskless == 0;
+        hosts.len() >= if has_storage { 1 } else { self.expect }
             && hosts.iter().all(|host| {
                 let seeds = self.seeds_of(*host);
                 let present = seeds.iter().filter(|seed| hosts.contains(seed)).count();
-                if self.form == SeedForm::VirtualIp { present > 0 } else { present * 2 > seeds.len() }
+                match self.form {
+                    SeedForm::VirtualIp => present > 0,
+                    _ if has_storage => present * 2 > seeds.len(),
+                    _ => present == seeds.len(),
+                }
             })
     }
 

@@ -61,6 +61,8 @@ pub struct Outcome {
     pub runs: usize,
     /// How many of them had a second group in a case that `docs/reference/guarantees.md` allows.
     pub documented_splits: usize,
+    /// How many of them began any other second group, even if it granted no lock.
+    pub needless_groups: usize,
     /// How many of them needed an operator in a case that `docs/reference/guarantees.md` allows.
     pub documented_outages: usize,
     /// Each has the property `one group` or `no operator`.
@@ -71,6 +73,7 @@ impl Outcome {
     fn record(&mut self, Cluster { checks, trace, .. }: &Cluster) {
         self.runs += 1;
         self.documented_splits += usize::from(checks.has_split());
+        self.needless_groups += usize::from(checks.has_needless_group);
         self.documented_outages += usize::from(checks.has_documented_outage);
         self.violations.extend(checks.violated.map(|property| Violation { property, trace: trace.clone() }));
     }

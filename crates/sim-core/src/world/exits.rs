@@ -46,11 +46,6 @@ impl World {
         self.wrong_exit(host, id).is_none()
     }
 
-    /// Whether the member of `host` has a record of any process of `other`.
-    pub fn knows_host(&self, host: usize, other: usize) -> bool {
-        !self.instances_of(host, other).is_empty()
-    }
-
     fn instances_of(&self, host: usize, other: usize) -> Vec<MemberId> {
         let is_known = |id: &MemberId| self.gossip(host).is_some_and(|gossip| gossip.name_of(*id).is_some());
         self.exits.hosts.iter().filter(|(_, at)| **at == other).map(|(id, _)| *id).filter(is_known).collect()

@@ -463,6 +463,11 @@ impl World {
         self.hosts[host].seeds = seeds.to_vec();
     }
 
+    /// The hosts that the seeds of this host's member name.
+    pub fn seeds_of(&self, host: usize) -> &[usize] {
+        &self.hosts[host].seeds
+    }
+
     /// Passes the current addresses of its seeds to a member, unless it is stalled.
     pub fn refresh_seeds(&mut self, host: usize) {
         if !self.hosts[host].is_stalled() {

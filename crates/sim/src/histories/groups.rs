@@ -1,6 +1,5 @@
-//! Checks that a cluster has one group of voters (`L17`). A second group is excused only by the injected
-//! faults and by what its founders could know, never by what the members made of that. With manual bootstrap,
-//! nothing excuses it.
+//! Checks that a cluster has one group of voters. "One group of voters" in `docs/reference/guarantees.md` is the only
+//! excuse for a second one. It is judged from the faults, the seeds and the disks, never from what the members conclude.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +10,6 @@ use hearsay_proto::member::{Liveness, MemberId};
 use hearsay_proto::saved_rows::Write;
 use hearsay_proto::time::Mono;
 
-use super::stops::Stops;
 use crate::network::Loss;
 use crate::world::World;
 
@@ -31,9 +29,13 @@ pub struct Groups {
     hidden_at: Option<Mono>,
     /// The last term that each process has known, by group.
     known: BTreeMap<(MemberId, u64), Term>,
-    stops: Stops,
-    /// The groups whose founders knew of another group's running voters. No fault excuses those.
+    /// The groups whose founders knew of another group's running voters, or whose seeds had the voters' directories.
+    /// No fault excuses those.
     informed: BTreeSet<u64>,
+    /// The hosts that the initiator of each group had as seeds, and its own.
+    seeds: BTreeMap<u64, Vec<usize>>,
+    /// The groups that have run beside another group's voter that was none of their seeds.
+    beside_unlisted_voter: BTreeSet<u64>,
     /// The host of each process that has run.
     hosts: BTreeMap<MemberId, usize>,
 }
@@ -53,12 +55,11 @@ impl Groups {
                 self.known.insert(key, term.clone());
             }
         }
-        self.stops.record(world);
     }
 
     /// Whether a process without a disk is a voter in the last term that any process has known, or in
     /// a term or proposal on a disk.
-    pub fn has_diskless_voter(&self, world: &World) -> bool {
+    fn has_diskless_voter(&self, world: &World) -> bool {
         let saved = (0..world.hosts.len()).flat_map(|host| saved_votes(world, host));
         let saved = saved.flat_map(|vote| &vote.terms).flat_map(VotedTerms::voters);
         let mut voters = self.known.values().flat_map(|term| term.voters.iter().copied()).chain(saved);
@@ -68,8 +69,32 @@ impl Groups {
     /// Records a term that the member of `host` has begun.
     pub fn record_term(&mut self, world: &World, at: Mono, host: usize, term: &Term) {
         self.founded_at.entry(term.group).or_insert(at);
-        if term.number == 1 && self.knew_running_voters(world, host, term.group) {
+        if term.number != 1 {
+            return;
+        }
+        let seeds = [world.seeds_of(host), &[host]].concat();
+        if self.knew_running_voters(world, host, term.group)
+            || self.has_directories(world, &seeds, term.group)
+        {
             self.informed.insert(term.group);
+        }
+        self.seeds.insert(term.group, seeds);
+        self.record_unlisted_voters(world, term.group);
+    }
+
+    /// Whether all voters have had a disk, and one of these seeds has kept a term of a group other than `group`.
+    fn has_directories(&self, world: &World, seeds: &[usize], group: u64) -> bool {
+        let mut saved = seeds.iter().flat_map(|seed| saved_votes(world, *seed)).flat_map(|vote| &vote.terms);
+        saved.any(|terms| terms.current.group != group) && !self.has_diskless_voter(world)
+    }
+
+    fn record_unlisted_voters(&mut self, world: &World, group: u64) {
+        let Some(seeds) = self.seeds.get(&group) else { return };
+        let is_rival_voter = |gossip: &Gossip| {
+            gossip.locks_term().is_some_and(|term| term.group != group && term.voters.contains(&gossip.id()))
+        };
+        if world.members().any(|(host, gossip)| !seeds.contains(&host) && is_rival_voter(gossip)) {
+            self.beside_unlisted_voter.insert(group);
         }
     }
 
@@ -95,43 +120,19 @@ impl Groups {
         let votes = founders.iter().flat_map(|(at, _)| saved_votes(world, *at));
         let saved = votes.filter_map(|vote| Some(&vote.terms.as_ref()?.current));
         let saved = saved.filter(|term| term.group != group);
-        known.max_by_key(|term| term.base).is_some_and(|term| has_voter_among(term, &survivors(term)))
-            || saved
-                .max_by_key(|term| term.base)
-                .is_some_and(|term| self.storage_rules_out_split(world, term, &survivors(term)))
+        let newest = [known.max_by_key(|term| term.base), saved.max_by_key(|term| term.base)];
+        newest.into_iter().flatten().any(|term| has_voter_among(term, &survivors(term)))
     }
 
-    /// Whether "One group of voters" in `docs/reference/guarantees.md` forbids members that have saved `term` to
-    /// bootstrap a group beside these survivors.
-    fn storage_rules_out_split(
-        &self,
-        world: &World,
-        term: &Term,
-        survivors: &BTreeMap<MemberId, usize>,
-    ) -> bool {
-        let has_returned =
-            |id: MemberId| world.up().any(|host| saved_votes(world, host).any(|saved| saved.vote.id == id));
-        let are_most = |is_counted: &dyn Fn(MemberId) -> bool| {
-            2 * term.voters.iter().filter(|id| is_counted(**id)).count() > term.voters.len()
-        };
-        if term.voters.iter().all(|id| has_returned(*id)) {
-            // The one exception: most voters crashed, and a survivor could see that before the partition.
-            let saw_most_crash =
-                |host: &usize| are_most(&|id| self.stops.has_crashed(id) && self.stops.is_visible(id, *host));
-            return !survivors.is_empty() && !survivors.values().any(saw_most_crash);
-        }
-        // Only a voter's own directory shows that it has left, and which successors it chose.
-        let left_no_trace = |id| self.stops.has_crashed(id) || self.stops.has_exited(id) && !has_returned(id);
-        has_voter_among(term, survivors) && !are_most(&left_no_trace)
-    }
-
-    /// Whether an injected fault could hide running members from the founder of this group, at its bootstrap
-    /// or since, and nothing told the founders of those members.
+    /// Whether the guarantee allows this group beside another: a voter of that one is no seed, an injected fault could
+    /// hide it at the bootstrap or since, and neither a peer nor a directory told the founders of it.
     pub fn is_excused(&mut self, world: &World, group: u64) -> bool {
         self.record_faults(world);
+        self.record_unlisted_voters(world, group);
         let founded_at = self.founded_at.get(&group).copied().unwrap_or(world.now);
         !world.config.locks.is_bootstrap_manual
             && !self.informed.contains(&group)
+            && self.beside_unlisted_voter.contains(&group)
             && self.hidden_at.is_some_and(|at| at + FAULT_HIDES >= founded_at)
     }
 
@@ -167,6 +168,8 @@ impl Groups {
                     "although no operator bootstrapped it"
                 } else if self.informed.contains(&group) {
                     "whose voters its founders knew"
+                } else if !self.beside_unlisted_voter.contains(&group) {
+                    "whose voters are seeds"
                 } else {
                     "without a partition or a pause"
                 }
@@ -192,14 +195,19 @@ pub fn has_saved_term(world: &World, host: usize) -> bool {
     saved_votes(world, host).any(|vote| vote.terms.is_some())
 }
 
-/// Whether the disks lack something that locks need to resume: any term, or the vote of one of the newest voters that
-/// has exited. A process that crashes before its first write to disk leaves no vote.
+/// Whether a voter of the newest term or proposal has exited and left no vote: it had no disk, has lost it, or crashed
+/// before its first write. Once all hosts are back, only that excuses stopped locks.
 pub fn lacks_saved_voter(world: &World) -> bool {
     let votes = || (0..world.hosts.len()).flat_map(|host| saved_votes(world, host));
-    let newest = votes().flat_map(|vote| &vote.terms).max_by_key(|terms| terms.rank());
+    let running = world.members().filter_map(|(_, gossip)| gossip.locks_term().cloned());
+    let running = running.map(|current| VotedTerms { current, accepted: None });
+    let newest = votes().flat_map(|vote| vote.terms.clone()).chain(running).max_by_key(VotedTerms::rank);
     let has_exited = |id| world.members().all(|(_, gossip)| gossip.id() != id);
     let is_unsaved = |id| votes().all(|saved| saved.vote.id != id);
-    newest.is_none_or(|terms| terms.voters().any(|id| has_exited(id) && is_unsaved(id)))
+    match newest {
+        Some(terms) => terms.voters().any(|id| has_exited(id) && is_unsaved(id)),
+        None => world.config.locks.is_bootstrap_manual,
+    }
 }
 
 fn running_voters(world: &World, term: &Term) -> usize {

@@ -13,7 +13,6 @@ mod operator;
 mod remedy;
 mod rules;
 pub mod starts;
-mod stops;
 pub mod swarm;
 mod visitors;
 

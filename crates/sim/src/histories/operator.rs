@@ -20,7 +20,7 @@ pub fn permit_bootstrap(world: &mut World, host: usize) {
 /// Repeats the command of [`permit_bootstrap`], and returns whether it did. It skips a member whose directory has no
 /// term, because the manual says that the command creates a second group on new members.
 pub fn repeat_bootstrap(world: &mut World, host: usize) -> bool {
-    let is_repeated = has_saved_term(world, host);
+    let is_repeated = world.config.locks.is_bootstrap_manual && has_saved_term(world, host);
     if is_repeated {
         permit_bootstrap(world, host);
     }

@@ -29,7 +29,11 @@ impl Remedy {
         }
         match gossip.bootstrap_problem().filter(|_| gossip.may_serve()) {
             Some(BootstrapProblem::Manual) => is_call_waiting.then_some(Remedy::BootstrapLocks),
-            Some(BootstrapProblem::EarlierVoters(wait)) if wait.is_manual && !is_call_waiting => None,
+            Some(BootstrapProblem::EarlierVoters(_))
+                if !is_call_waiting && !gossip.is_restart_overdue(now) =>
+            {
+                None
+            }
             Some(BootstrapProblem::EarlierVoters(wait)) if wait.is_force_leave_enough() => {
                 Some(Remedy::ForceLeave(wait.voters.into_iter().filter_map(|voter| voter.name).collect()))
             }

@@ -52,7 +52,9 @@ impl Rule for LockRule {
             LockRule::CallSeeds | LockRule::AwaitCalls | LockRule::SilentSeeds => &["beside group"],
             LockRule::PortsProveNothing
             | LockRule::AddressesProveNothing
-            | LockRule::ManualPeers
+            | LockRule::LocalRefusal
+            | LockRule::EverySeed
+            | LockRule::EveryDirectory
             | LockRule::MustResume => &["beside group", "held twice", "got token"],
             LockRule::SavedVoters => NOT_LINEARIZABLE,
             _ => &["held twice", "two terms", "got token"],

@@ -1,4 +1,4 @@
-//! Members without `locks.bootstrap: 'manual'` beside servers that have it, such as scripts and `hearsay lock`.
+//! Members that are no seeds and have default options, such as scripts and `hearsay lock`.
 
 use hearsay_proto::rng::Rng;
 

@@ -114,7 +114,7 @@ impl Process {
 
     /// Whether `health()` names an earlier voter that locks wait for.
     pub fn awaits_earlier_voter(&self) -> bool {
-        !self.with_view(|view| self.forming.awaited_earlier_voters(view, &self.locks)).is_empty()
+        !self.with_view(|view| self.forming.missing_directories(view, &self.locks)).is_empty()
     }
 
     pub fn blocks_updates(&self) -> bool {

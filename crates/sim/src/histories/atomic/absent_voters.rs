@@ -51,6 +51,8 @@ fn replace_beside_minority(seed: u64, without: Option<LockRule>) -> (usize, bool
     }
     let cut = hosts.split_off(members / 2 + 1);
     hosts.reverse();
+    // A missing seed would rule a second group out by itself.
+    deployment.seeds.clone_from(&hosts);
     // The partition begins during the first restart, or before it.
     if is_coordinator_cut {
         deployment.stop(hosts[0], true);
@@ -93,6 +95,7 @@ fn evidence_of_exits_passes_along_a_chain_of_replacements() {
         deployment.users.run_for(SECOND / 2);
         deployment.stop(host - 1, true);
     }
+    deployment.list_running_seeds();
     assert!(deployment.update(6, SECOND * 20));
 }
 
@@ -155,6 +158,7 @@ fn roll_out(deployment: &mut Deployment) {
         deployment.users.run_for(SECOND * 3);
         deployment.stop(old, true);
     }
+    deployment.list_running_seeds();
 }
 
 #[test]
@@ -204,6 +208,10 @@ fn slow_a_large_cluster_that_joins_after_a_loss_waits_for_the_voters_until_one_c
     (3..MEMBERS).for_each(|host| deployment.start(host));
     deployment.users.run_for(SECOND * 5);
     deployment.stop(0, true);
+    for host in 3..MEMBERS {
+        deployment.users.world.list_seeds(host, &[3]);
+        deployment.users.world.refresh_seeds(host);
+    }
     assert!(!deployment.update(3, SECOND * 12));
     (3..MEMBERS).for_each(|host| assert!(problem(&deployment, host).contains("m2 (dead for"), "{host}"));
     (1..3).for_each(|lost| force_leave(&mut deployment, 50, lost));

@@ -115,10 +115,12 @@ fn longest_waits(seed: u64, crash_loop: CrashLoop) -> BTreeMap<Call, Duration> {
     let CrashLoop { survivors, lifetime, pause, awaits_join, has_fixed_name } = crash_loop;
     let mut users = Users::new(seed, survivors + 1, survivors, Config::lan());
     let seeds = [0, survivors.min(2) - 1, survivors];
-    (0..survivors).for_each(|host| users.world.list_seeds(host, &seeds));
     users.run_for(secs(3));
     users.call(0, 0, Kind::Change);
-    users.run_for(secs(4) + MS * (seed * 137 % 1_000) as u32);
+    users.run_for(secs(1));
+    // The bootstrap would have waited for the last seed.
+    (0..survivors).for_each(|host| users.world.list_seeds(host, &seeds));
+    users.run_for(secs(3) + MS * (seed * 137 % 1_000) as u32);
     users.world.random_names = !has_fixed_name;
     users.world.limit_icmp();
     let mut callers = Vec::from_iter((0..survivors.min(2)).map(|_| Caller::default()));

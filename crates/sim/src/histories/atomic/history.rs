@@ -13,6 +13,7 @@ use super::RunOptions;
 use super::restarts::SAVED_WITHIN;
 use super::users::{KEYS, Kind, Step, Users};
 use crate::histories::Figures;
+use crate::histories::groups::lacks_saved_voter;
 use crate::histories::limits::reports_high_latency;
 use crate::histories::operator::{Operator, permit_bootstrap, repeat_bootstrap};
 use crate::histories::remedy::Remedy;
@@ -27,13 +28,14 @@ const REPLACED_WITHIN: Duration = Duration::from_secs(25);
 
 struct History {
     users: Users,
-    /// The servers. With manual bootstrap, the other hosts are visitors without that option.
+    /// The servers. The other hosts are visitors.
     seeds: Vec<usize>,
     /// The longest time between two calls, in milliseconds.
     gap_ms: usize,
     /// When a network fault or a pause was last in effect.
     disrupted_at: Option<Mono>,
-    /// A member has exited while another may have been unreachable, or too soon after that.
+    /// A member has exited while another may have been unreachable, or too soon after that. Or most members
+    /// have exited together, and not all had a disk.
     has_exit_beside_fault: bool,
 }
 
@@ -49,11 +51,17 @@ pub fn run(seed: u64, RunOptions { without, trace, is_manual }: RunOptions) -> (
     config.locks.without = (without == Some(UpdateRule::CaughtUp)).then_some(LockRule::SavedVoters);
     let hosts = members + if is_manual { visitors::draw_count(&mut Rng::from_number(!seed)) } else { 0 };
     let mut users = Users::new(seed, hosts, 0, config);
-    if is_manual {
+    users.checks_grants = true;
+    // With automatic bootstrap, all hosts, every second one or none have a disk.
+    let disks = if is_manual { 0 } else { Rng::from_number(!seed).below(3) };
+    if disks < 2 {
         users.world.add_disks(Duration::from_millis(5));
-        (members..hosts).for_each(|host| _ = visitors::make_visitor(&mut users.world, host, &mut users.rng));
-        users.figures.count("members without the option", hosts - members);
     }
+    if disks == 1 {
+        users.world.hosts.iter_mut().step_by(2).for_each(|host| host.disk = None);
+    }
+    (members..hosts).for_each(|host| _ = visitors::make_visitor(&mut users.world, host, &mut users.rng));
+    users.figures.count("visitors", hosts - members);
     let seeds = Vec::from_iter(0..members);
     seeds.iter().for_each(|host| users.world.start(*host, &seeds));
     (users.without, users.trace) = (without, trace);
@@ -64,14 +72,12 @@ pub fn run(seed: u64, RunOptions { without, trace, is_manual }: RunOptions) -> (
     let gap_ms = [100, 500, 2_000][users.rng.below(3)];
     let mut history = History { users, seeds, gap_ms, disrupted_at: None, has_exit_beside_fault: false };
     (0..members).for_each(|host| history.set_clock(host));
-    if is_manual {
-        history.bootstrap();
-    }
+    history.bootstrap();
     history.load(Duration::from_secs(10), None);
     for _ in 0..FAULTS {
         history.start_visitors(0.4);
         history.fault();
-        if is_manual && history.users.rng.chance(0.25) {
+        if history.users.rng.chance(if is_manual { 0.25 } else { 0.1 }) {
             history.restart_most();
         }
     }
@@ -100,7 +106,7 @@ impl History {
         self.users.world.hosts[host].clock_offset_ms = offset as i64;
     }
 
-    /// Runs `hearsay bootstrap-locks` on one host, once the members have joined. An update then creates the group.
+    /// Lets an update create the group, once the members have joined. Manual bootstrap also needs the command.
     fn bootstrap(&mut self) {
         const JOIN_TIME: Duration = Duration::from_secs(5);
         const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -109,7 +115,7 @@ impl History {
         permit_bootstrap(&mut self.users.world, host);
         let has_resolved = self.users.update(host, key, BOOTSTRAP_TIMEOUT);
         if !has_resolved {
-            self.users.failure.get_or_insert_with(|| "the operator's bootstrap failed".to_owned());
+            self.users.failure.get_or_insert_with(|| "the bootstrap failed".to_owned());
         }
     }
 
@@ -242,7 +248,7 @@ impl History {
         self.load_between(500, 4_000);
     }
 
-    /// Kills most members or cuts their power, and restarts them from their disks, often behind a partition.
+    /// Kills most members or cuts their power, and restarts them, often behind a partition.
     fn restart_most(&mut self) {
         // A write that no disk has yet is not durable.
         while !self.users.calls.is_empty() && self.users.failure.is_none() {
@@ -251,6 +257,13 @@ impl History {
         self.users.run_for(SAVED_WITHIN);
         let is_power_failure = self.users.rng.chance(0.3);
         let hosts = visitors::draw_restarting(self.seeds.len(), &mut self.users.rng);
+        let lacks_disks = hosts.iter().any(|host| self.users.world.hosts[*host].disk.is_none());
+        // The state of a member without a disk lasts only while another process has it.
+        if lacks_disks && !(0..self.hosts()).any(|other| !hosts.contains(&other) && self.users.has_all(other))
+        {
+            return;
+        }
+        self.has_exit_beside_fault |= lacks_disks;
         self.users.note(|| format!("{hosts:?} exit; power failure: {is_power_failure}"));
         self.users.figures.count("restarts of most members", 1);
         for &host in &hosts {
@@ -329,9 +342,8 @@ impl History {
         }
     }
 
-    /// Ends all faults. Every member must then update every key, unless it reports a quorum that was lost as
-    /// "Deployments during a failure" in `docs/reference/restarts.md` describes. With manual bootstrap, it must
-    /// resume. Only if a visitor without a disk has voted may that need an operator.
+    /// Ends all faults. Every member must then update every key. That may need an operator only if a voter has exited
+    /// beside a fault, and left no vote.
     fn finish(mut self) -> (Figures, Option<String>) {
         self.heal();
         self.start_visitors(1.0);
@@ -341,17 +353,17 @@ impl History {
             self.users.world.network.limit_to_supported_distance();
             failed = self.update_everywhere();
         }
-        if !failed.is_empty() && self.users.groups.has_diskless_voter(&self.users.world) {
+        let has_visitors = self.hosts() > self.seeds.len();
+        if !failed.is_empty()
+            && (self.has_exit_beside_fault || has_visitors)
+            && lacks_saved_voter(&self.users.world)
+        {
             self.follow_remedy(&failed);
             failed = self.update_everywhere();
         }
-        let Users { world, mut figures, failure, .. } = self.users;
-        let lacks_quorum = |host: &usize| world.gossip(*host).is_some_and(|g| g.locks_problem().is_some());
-        let may_lack_quorum = self.has_exit_beside_fault && !world.config.locks.is_bootstrap_manual;
-        let is_stuck = !failed.is_empty() && may_lack_quorum && failed.iter().all(lacks_quorum);
-        figures.count("without a quorum at the end", usize::from(is_stuck));
-        let stalled = (!failed.is_empty() && !is_stuck)
-            .then(|| format!("calls of hosts {failed:?} failed after all faults"));
+        let Users { world, figures, failure, .. } = self.users;
+        let stalled =
+            (!failed.is_empty()).then(|| format!("calls of hosts {failed:?} failed after all faults"));
         (figures, failure.or(world.checker.failures.first().cloned()).or(stalled))
     }
 }

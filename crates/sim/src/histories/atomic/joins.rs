@@ -125,6 +125,11 @@ fn half_filled_members_continue_once_the_source_has_exited_or_is_given_up() {
         end(&mut users);
         users.run_for(SECOND * 90);
         assert_eq!(synced(&users), [1, 2], "{name}");
+        // The first lock needs every seed.
+        for host in 1..3 {
+            users.world.list_seeds(host, &[1, 2]);
+            users.world.refresh_seeds(host);
+        }
         let request =
             users.world.command(1, |gossip, now| gossip.lock(now, 1, SECOND * 30).unwrap()).unwrap();
         users.run_for(SECOND * 20);

@@ -42,6 +42,16 @@ impl Deployment {
         self.users.world.start(host, &self.seeds);
     }
 
+    /// Makes the running hosts the seeds of all members, as a DNS name does.
+    #[cfg(test)]
+    pub fn list_running_seeds(&mut self) {
+        self.seeds = self.users.world.up().collect();
+        for &host in &self.seeds {
+            self.users.world.list_seeds(host, &self.seeds);
+            self.users.world.refresh_seeds(host);
+        }
+    }
+
     pub fn stop(&mut self, host: usize, leaves: bool) {
         self.users.note(|| format!("{host} exits"));
         if leaves {
@@ -181,6 +191,10 @@ mod tests {
             gossip.locks_term().unwrap().voters.contains(&gossip.me().unwrap().id())
         });
         voters.iter().for_each(|host| deployment.stop(*host, false));
+        assert!(!deployment.update(others[0], SECOND * 31), "the voters' directories may return");
+        voters
+            .iter()
+            .for_each(|lost| super::super::absent_voters::force_leave(&mut deployment, others[0], *lost));
         assert!(deployment.update(others[0], SECOND * 30));
         others.iter().for_each(|host| deployment.stop(*host, true));
         voters.iter().for_each(|host| deployment.start(*host));

@@ -1,4 +1,4 @@
-//! Tests of members that restart from disk while voters are missing (`L31`). They take locks, and run no update.
+//! Tests of members that restart from disk while voters are missing (`L31`, `L33`). They take locks, and run no update.
 
 use std::time::Duration;
 
@@ -57,7 +57,10 @@ fn restarted_members_wait_for_saved_voters_that_are_a_quorum() {
         let mut deployment = restart_beside_coordinator(config);
         for host in 1..3 {
             assert!(!locks(&mut deployment, host, 40) && locks(&mut deployment, 0, 5));
-            assert!(problem(&deployment, host).ends_with("behind a partition: m0"), "{host}");
+            assert!(
+                problem(&deployment, host).ends_with("the storage directories of the last voters: m0"),
+                "{host}"
+            );
         }
         deployment.users.world.network.heal();
         assert!(locks(&mut deployment, 1, 20));
@@ -92,25 +95,95 @@ fn each_remedy_ends_the_wait_for_a_saved_voter() {
     let mut config = Config::lan();
     config.locks.presume_dead_after = Some(20_000_000);
     assert!(locks(&mut lose(config), 1, 15));
+}
 
-    // A new process at the address of the lost one counts, even without its directory.
-    let mut deployment = lose(Config::lan());
+#[test]
+fn an_empty_directory_at_the_address_of_a_last_voter_does_not_count() {
+    let mut deployment = restart_beside_coordinator(Config::lan());
+    deployment.users.world.vanish(0);
     deployment.users.world.network.heal();
     deployment.users.world.empty_disk(0, Duration::from_millis(5));
     deployment.start(0);
+    assert!(!locks(&mut deployment, 1, 20));
+    force_leave(&mut deployment, 1, 0);
     assert!(locks(&mut deployment, 1, 15));
 }
 
 #[test]
-fn two_of_three_members_resume_after_a_power_failure_also_at_new_addresses() {
-    for lost in 0..3 {
+fn after_a_power_failure_two_of_three_members_wait_for_the_third_also_at_new_addresses() {
+    for (lost, returns) in (0..3).flat_map(|lost| [(lost, false), (lost, true)]) {
         let mut deployment = cluster(3, Config::lan());
         (0..3).for_each(|host| deployment.users.world.vanish(host));
         let back = [(lost + 1) % 3, (lost + 2) % 3];
-        back.iter().for_each(|host| deployment.users.world.move_address(*host));
+        (0..3).for_each(|host| deployment.users.world.move_address(host));
         back.iter().for_each(|host| deployment.start(*host));
-        assert!(locks(&mut deployment, back[0], 15), "host {lost} stays off");
+        assert!(!locks(&mut deployment, back[0], 20), "host {lost} stays off");
+        assert!(problem(&deployment, back[0]).ends_with(&format!("last voters: m{lost}")));
+        if returns {
+            deployment.start(lost)
+        } else {
+            force_leave(&mut deployment, back[1], lost)
+        }
+        assert!(locks(&mut deployment, back[0], 15), "host {lost} returns: {returns}");
     }
+}
+
+/// Host 0 has a disk, and is the only seed. The other two vote without one.
+fn server_with_workers(config: Config) -> Deployment {
+    let mut users = Users::new(1, 3, 0, config);
+    users.world.empty_disk(0, Duration::from_millis(5));
+    let mut deployment = Deployment { users, seeds: vec![0] };
+    (0..3).for_each(|host| deployment.start(host));
+    deployment.users.run_for(SECOND * 10);
+    deployment.users.world.command(0, |gossip, now| gossip.permit_bootstrap(now, SECOND * 10));
+    assert!(locks(&mut deployment, 0, 10));
+    deployment.users.run_for(SECOND * 5);
+    assert_eq!(deployment.users.world.gossip(0).unwrap().voters().len(), 3);
+    deployment
+}
+
+#[test]
+fn voters_without_storage_count_once_they_have_exited_unless_bootstrap_is_manual() {
+    for (leaves, is_manual) in [(false, false), (true, false), (false, true)] {
+        let mut config = Config::lan();
+        config.locks.is_bootstrap_manual = is_manual;
+        let mut deployment = server_with_workers(config);
+        (0..3).for_each(|host| deployment.stop(host, leaves));
+        (0..3).for_each(|host| deployment.start(host));
+        assert_eq!(locks(&mut deployment, 1, 15), !is_manual, "{}", problem(&deployment, 0));
+    }
+}
+
+#[test]
+fn a_server_that_restarts_behind_a_partition_waits_for_voters_without_storage() {
+    let mut deployment = server_with_workers(Config::lan());
+    deployment.users.world.network.partition(|host| u32::from(host == 0));
+    deployment.stop(0, false);
+    deployment.start(0);
+    assert!(!locks(&mut deployment, 0, 30) && locks(&mut deployment, 1, 5));
+    assert!(
+        problem(&deployment, 0).ends_with("without storage, which may be running behind a partition: m1, m2")
+    );
+}
+
+/// The workers choose a successor that the server's directory does not name, and restart on the server's side.
+#[test]
+fn after_voters_without_storage_a_new_group_needs_every_seed() {
+    let mut users = Users::new(1, 4, 0, Config::lan());
+    users.world.empty_disk(0, Duration::from_millis(5));
+    let mut deployment = Deployment { users, seeds: vec![0, 1, 2] };
+    (0..3).for_each(|host| deployment.start(host));
+    assert!(locks(&mut deployment, 0, 10));
+    deployment.users.run_for(SECOND * 5);
+    deployment.stop(0, false);
+    deployment.seeds = vec![0, 1, 2, 3];
+    deployment.start(3);
+    deployment.users.run_for(SECOND * 10);
+    (1..3).for_each(|host| deployment.stop(host, true));
+    deployment.users.world.network.partition(|host| u32::from(host == 3));
+    (0..3).for_each(|host| deployment.start(host));
+    assert!(locks(&mut deployment, 3, 10) && !locks(&mut deployment, 0, 30));
+    assert!(problem(&deployment, 0).contains("every seed must be a member; missing: 10.0.0.4"));
 }
 
 #[test]

@@ -12,6 +12,7 @@ use super::restarts::Deployment;
 use super::rolling_updates::{PHASE_TIMEOUT, SHUTDOWN_DELAY_SECONDS, SHUTDOWN_TIMEOUT, TICKS_PER_SECOND};
 use super::users::{KEYS, Kind, Users};
 use crate::histories::Figures;
+use crate::histories::remedy::Remedy;
 
 const SERVERS: usize = 3;
 /// How long a split outlasts the deployment: enough for a bootstrap, and for the replacement of a voter.
@@ -196,6 +197,22 @@ impl Run {
         self.wait(AFTERMATH_SECONDS.max(self.case.second));
         self.users.note(|| "the network heals".to_owned());
         self.users.world.network.heal();
+        self.updates_everywhere()
+    }
+
+    /// Runs the command that `health()` names on the faulty server, and returns whether it helps.
+    fn follow_remedy(&mut self) -> bool {
+        let (world, host) = (&mut self.users.world, self.faulty_server);
+        let Some(remedy) = Remedy::of(world, host) else { return false };
+        if let Some(mut operator) = remedy.run(world, host) {
+            while operator.step(&mut self.users.world).is_none() {
+                self.tick();
+            }
+        }
+        self.updates_everywhere()
+    }
+
+    fn updates_everywhere(&mut self) -> bool {
         let (healed_at, hosts) = (self.users.world.now, Vec::from_iter(self.users.world.up()));
         let calls = || hosts.iter().flat_map(|host| (0..KEYS.len()).map(move |key| (*host, key)));
         let has_resolved = |run: &Run, call| run.users.resolved_at.get(&call) > Some(&healed_at);
@@ -218,6 +235,9 @@ fn play(seed: u64, case: Case) -> (Figures, Option<String>) {
     let mut run = Run::new(seed, case);
     run.users.trace = std::env::var_os("HEARSAY_TRACE").is_some();
     let has_resumed = run.deploy();
+    // Without disks, the third server cannot tell whether the voters that exited behind the partition had successors.
+    let has_lost_quorum = !case.has_disks && case.order == Order::Together;
+    let has_recovered = has_resumed || has_lost_quorum && run.follow_remedy();
     let (of_groups, others): (Vec<String>, Vec<String>) =
         run.violations.into_iter().partition(|why| why.contains("beside group"));
     let (of_locks, of_updates): (Vec<String>, Vec<String>) =
@@ -232,14 +252,12 @@ fn play(seed: u64, case: Case) -> (Figures, Option<String>) {
     figures.count(holders, usize::from(!of_locks.is_empty()));
     figures.count(repeats, usize::from(!of_updates.is_empty()));
     figures.count(operators, usize::from(!has_resumed));
-    // Without disks, most seeds that restart together know nothing of the third server.
-    let may_split = !case.has_disks && case.order == Order::Together;
     // The limit in `docs/protocol/quorum-limits.md`: a leave just after this fault can count as a crash.
     let may_stall = case.is_deaf_coordinator_in_memory() && case.workers > 1 && case.second == 0;
     let failure = (of_groups.into_iter().next())
         .or(run.users.world.checker.failures.first().cloned())
-        .or(of_locks.into_iter().chain(of_updates).next().filter(|_| !may_split))
-        .or((!has_resumed && !may_stall).then(|| "needs an operator".to_owned()));
+        .or(of_locks.into_iter().chain(of_updates).next())
+        .or((!has_recovered && !may_stall).then(|| "needs an operator".to_owned()));
     (figures, failure.map(|failure| format!("{case:?}: {failure}")))
 }
 

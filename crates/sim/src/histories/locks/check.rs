@@ -40,7 +40,7 @@ pub struct Checker {
     /// Groups that were founded beside another one by members that nobody can tell from the first ones of a
     /// cluster (`L17`).
     pub founded_anew: BTreeSet<u64>,
-    /// Nothing excuses two holders or a falling token, as with `storage` and manual bootstrap.
+    /// Nothing excuses two holders or a falling token, as when all servers keep their directories.
     pub is_strict: bool,
     /// Whether a wall clock was set. Tokens of a new group then may be smaller than those of one that
     /// everybody has forgotten (`L11`).
@@ -68,7 +68,7 @@ impl Checker {
     }
 
     /// A term was decided. `others_decide`: the voters of another group can still decide too. `anew`: it
-    /// begins a group beside another one, of whose members more than half of all have never heard.
+    /// begins a group beside another one, in a case that the guarantee allows.
     pub fn began(&mut self, now: Mono, term: &Term, others_decide: bool, anew: bool) {
         // A group is founded, or goes on without voters that have ended, while another one works out of its
         // sight.

@@ -42,11 +42,6 @@ pub struct Cluster {
     seen: usize,
     pub(super) groups: Groups,
     pub(super) figures: Figures,
-    /// Hosts that have been cut off from the members of an older group since they started, and can know of
-    /// these only through others.
-    pub cut_off: BTreeSet<usize>,
-    /// Hosts that have reached all their seeds since they started, and so must know of every group.
-    pub in_sight: BTreeSet<usize>,
     leaving: BTreeSet<usize>,
     /// Hosts whose event loop stands still, while the native thread of the process goes on.
     hung: BTreeSet<usize>,
@@ -58,8 +53,6 @@ pub struct Cluster {
     disks: Option<Duration>,
     /// How likely a process starts with an empty disk, if it had one.
     pub forgets: f64,
-    /// Whether a process has started with an empty disk in place of its host's earlier one.
-    pub has_lost_disk: bool,
     /// When a process was last killed.
     pub killed: Option<Mono>,
     /// The seeds of all processes that start; `None` for all other hosts.
@@ -120,15 +113,12 @@ impl Cluster {
             seen: 0,
             groups: Groups::default(),
             figures: Figures::default(),
-            cut_off: BTreeSet::new(),
-            in_sight: BTreeSet::new(),
             leaving: BTreeSet::new(),
             hung: BTreeSet::new(),
             attends: (Mono::default() + every, every),
             lost: Vec::new(),
             disks: None,
             forgets: 0.0,
-            has_lost_disk: false,
             killed: None,
             seeds: None,
             servers: hosts,
@@ -172,11 +162,11 @@ impl Cluster {
 
     pub fn start(&mut self, host: usize) {
         if let Some(latency) = self.disks.filter(|_| self.forgets > 0.0 && host < self.servers)
+            && self.world.hosts[host].disk.is_some()
             && self.rng.chance(self.forgets)
         {
             self.note(|| format!("{host} loses its disk"));
             self.world.empty_disk(host, latency);
-            self.has_lost_disk |= self.world.runs(host) > 0;
         }
         self.note(|| format!("{host} starts"));
         // As in the manual, the seeds of all members are the same and may name the member itself.
@@ -189,13 +179,10 @@ impl Cluster {
         self.look();
     }
 
-    /// With manual bootstrap, runs `hearsay bootstrap-locks` against the first host.
-    pub fn bootstrap_manually(&mut self) {
+    /// Takes the first lock on the first host, and releases it. With manual bootstrap, `hearsay bootstrap-locks` does that.
+    pub fn bootstrap(&mut self) {
         const KEY: LockKey = 99;
         const TIMEOUT: Duration = Duration::from_secs(60);
-        if !self.world.config.locks.is_bootstrap_manual {
-            return;
-        }
         self.run_for(Duration::from_secs(5));
         permit_bootstrap(&mut self.world, 0);
         let request = self.lock(0, KEY, TIMEOUT);
@@ -203,13 +190,7 @@ impl Cluster {
         self.run_up_to(TIMEOUT, Duration::from_millis(100), is_granted);
         match request.filter(|_| is_granted(self)) {
             Some(request) => self.release(0, request),
-            None => {
-                _ = self
-                    .check
-                    .borrow_mut()
-                    .failure
-                    .get_or_insert("the operator's bootstrap failed".to_owned())
-            }
+            None => _ = self.check.borrow_mut().failure.get_or_insert("the bootstrap failed".to_owned()),
         }
     }
 
@@ -454,11 +435,7 @@ impl Cluster {
             Event::LockGranted { request, token } => {
                 let group = self.world.gossip(host).and_then(Gossip::locks_term).map_or(0, |t| t.group);
                 match self.groups.record_grant(&self.world, group) {
-                    // The members that knew of another group may have exited since this one was founded.
-                    Ok(true)
-                        if self.groups.is_excused(&self.world, group)
-                            && self.is_founded_anew(group, host) =>
-                    {
+                    Ok(true) if self.groups.is_excused(&self.world, group) => {
                         self.check.borrow_mut().founded_anew.insert(group);
                     }
                     // Members with disjoint seeds are separate clusters until a user joins them.
@@ -482,43 +459,11 @@ impl Cluster {
             Event::LockTerm(term) => {
                 self.groups.record_term(&self.world, at, host, term);
                 let others = working_groups(&self.world).any(|group| group != term.group);
-                let anew = term.number == 1
-                    && self.groups.is_excused(&self.world, term.group)
-                    && self.is_founded_anew(term.group, host);
+                let anew = term.number == 1 && self.groups.is_excused(&self.world, term.group);
                 self.check.borrow_mut().began(at, term, others, anew);
             }
             Event::LeaveEnded => self.crash(host),
             _ => {}
         }
-    }
-
-    /// Whether others have a group beside this one, or go on with theirs later, and more than half of all
-    /// members have never heard of them. A host that is down counts as a member if the one of this group,
-    /// `host`, cannot know that.
-    fn is_founded_anew(&self, group: u64, host: usize) -> bool {
-        let ids = self.ids();
-        // Who sees both sides may be in the other group by now, so its coordinator stands for it as long as
-        // that one runs.
-        let stands_for = |(_, gossip): (usize, &Gossip)| {
-            let term = gossip.locks_term().filter(|term| term.group != group)?;
-            Some(if ids.contains_key(&term.coordinator) { term.coordinator } else { gossip.id() })
-        };
-        let others: BTreeSet<MemberId> = self.world.members().filter_map(stands_for).collect();
-        let knows = |gossip: &Gossip, id: &MemberId| gossip.name_of(*id).is_some();
-        // The news of a member does not say whether it has a group.
-        let is_untold = |other: &usize, gossip: &Gossip| {
-            self.cut_off.contains(other) && gossip.locks_state().is_none_or(|state| state.group == group)
-        };
-        let is_unaware =
-            |(other, g): &(usize, &Gossip)| is_untold(other, g) || !others.iter().any(|id| knows(g, id));
-        let has_excuse = |(other, _): &(usize, &Gossip)| !self.in_sight.contains(other);
-        let unaware = self.world.members().filter(is_unaware).filter(has_excuse).count();
-        let may_run = |other: &usize| {
-            let is_known = self.world.knows_host(host, *other);
-            self.world.is_up(*other) || !is_known && !self.world.network.connected(host, *other)
-        };
-        // The group may have been complete before those in sight of both came.
-        let counted = (0..self.hosts()).filter(may_run).filter(|other| !self.in_sight.contains(other));
-        !others.is_empty() && unaware * 2 > counted.count()
     }
 }

@@ -251,7 +251,9 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
             c.start(host);
             c.run_for(between(&mut rng, 0, 1_000));
         }
-        c.bootstrap_manually();
+        if options.is_manual {
+            c.bootstrap();
+        }
     }
     if !c.has_failed() {
         check(&mut c, &mut rng, 12);

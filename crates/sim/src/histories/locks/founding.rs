@@ -32,7 +32,8 @@ fn begin(seed: u64, options: &RunOptions) -> Beginning {
     let mut config = Config::lan();
     config.locks.without = options.without;
     let mut c = Cluster::new(rng.u64(), hosts, config, true);
-    c.trace = options.trace;
+    // A bootstrap needs every seed, so the hosts that are out of sight are none.
+    (c.trace, c.seeds) = (options.trace, Some(Vec::from_iter(unseen..hosts)));
     c.rejects = seed % 3 == 1;
     c.check.borrow_mut().same_seeds = true;
     c.world.network.draw_quality(&mut rng, &[0.0, 0.0, 0.03]);
@@ -40,7 +41,7 @@ fn begin(seed: u64, options: &RunOptions) -> Beginning {
         (0..hosts).for_each(|host| c.start(host));
         c.run_for(Duration::from_secs(2));
         c.lock(0, KEY, WAIT);
-        c.run_for(Duration::from_secs(8));
+        c.run_for(Duration::from_secs(10));
         for host in unseen..hosts {
             c.leave(host);
             c.run_for(Duration::from_secs(6));
@@ -67,12 +68,6 @@ fn moment(seed: u64, options: &RunOptions) -> Option<(Mono, usize)> {
     Some((c.world.now, founder(&c)?))
 }
 
-/// Side 0 is that of the founder, which no host joins later.
-fn cut(c: &mut Cluster, sides: &[u32]) {
-    c.cut_off = (0..sides.len()).filter(|host| sides[*host] == 0).collect();
-    c.partition(sides);
-}
-
 /// One of the members that have just started ends or stands still, or is cut off from the founder together
 /// with some others.
 fn happen(c: &mut Cluster, sides: &mut [u32], unseen: usize, founder: usize) {
@@ -89,7 +84,7 @@ fn happen(c: &mut Cluster, sides: &mut [u32], unseen: usize, founder: usize) {
                     *side = 1;
                 }
             }
-            cut(c, sides);
+            c.partition(sides);
         }
     }
 }
@@ -124,13 +119,9 @@ fn disturb(c: &mut Cluster, sides: &mut [u32], (unseen, founder): (usize, usize)
 fn replace_bridges(c: &mut Cluster, sides: &[u32]) {
     let bridges: Vec<usize> = (0..c.hosts()).filter(|host| sides[*host] == BRIDGE).collect();
     c.living().into_iter().filter(|host| bridges.contains(host)).for_each(|host| c.crash(host));
-    // A new group has its excuse only if it can do without them.
-    c.check.borrow_mut().founded_anew.clear();
     c.run_between(0, 10_000);
-    for host in bridges {
-        c.start(host);
-        c.in_sight.insert(host);
-    }
+    c.seeds = None;
+    bridges.into_iter().for_each(|host| c.start(host));
 }
 
 pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
@@ -148,7 +139,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
                 *side = BRIDGE;
             }
         }
-        cut(&mut c, &sides);
+        c.partition(&sides);
         if is_replacing {
             let has_begun = |c: &Cluster| c.world.gossip(founder).is_some_and(|g| g.locks_term().is_some());
             c.run_up_to(early, delay / 2, has_begun);
@@ -160,8 +151,6 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
             c.lock(host, KEY, WAIT);
         }
         c.run_for(Duration::from_secs(40));
-        c.cut_off.clear();
-        c.in_sight.clear();
     }
     let again = if c.has_failed() { None } else { finish(&mut c) };
     c.end(again)

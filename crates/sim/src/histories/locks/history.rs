@@ -11,9 +11,10 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::time::Mono;
 
 use super::cluster::{Cluster, between};
-use super::{fault_free, manual};
+use super::{fault_free, servers};
 use crate::Loss;
 use crate::histories::Figures;
+use crate::histories::groups::lacks_saved_voter;
 use crate::histories::limits::{reports_incomplete_state, reports_no_locks};
 use crate::network::BRIDGE;
 
@@ -29,7 +30,7 @@ pub struct RunOptions {
     pub trace: bool,
     pub kind: Kind,
     /// The servers have `storage` and `locks.bootstrap: 'manual'`, and an operator bootstraps them. Only
-    /// [`Kind::Random`] and [`Kind::Maintenance`] support it, and the first adds members without the option.
+    /// [`Kind::Random`] and [`Kind::Maintenance`] support it.
     pub is_manual: bool,
 }
 
@@ -285,7 +286,7 @@ fn bequeath(c: &mut Cluster) {
 /// Two of three members start anew while the third one, which has the locks, is out of their sight. The cut
 /// ends at any time while they found their group, for one of them or for both.
 pub(super) fn begin_anew(c: &mut Cluster) {
-    c.run_for(Duration::from_secs(1));
+    c.run_for(Duration::from_secs(6));
     c.lock(0, 1, Duration::from_secs(5));
     c.run_for(Duration::from_secs(3));
     (1..3).for_each(|host| c.crash(host));
@@ -373,6 +374,16 @@ pub fn small_tables(config: &mut Config, rng: &mut Rng) {
     }
 }
 
+/// Gives all hosts a disk, or in a third of the histories with automatic bootstrap every second one.
+fn draw_disks(c: &mut Cluster, rng: &mut Rng) {
+    c.add_disks(Duration::from_millis([1, 20, 300][rng.below(3)]));
+    c.forgets = [0.0, 0.0, 0.3][rng.below(3)];
+    if !c.world.config.locks.is_bootstrap_manual && rng.chance(0.33) {
+        c.world.hosts.iter_mut().skip(rng.below(2)).step_by(2).for_each(|host| host.disk = None);
+        c.figures.count("histories with mixed disks", 1);
+    }
+}
+
 /// Runs one random history. In every fourth one nothing fails, and another fourth spans regions.
 pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     if seed % 4 == 3 {
@@ -385,7 +396,8 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     config.locks.blocked_max = [2_000_000, 30_000_000][rng.below(2)];
     config.locks.without = options.without;
     config.locks.is_bootstrap_manual = options.is_manual;
-    if options.is_manual {
+    let disks = rng.chance(0.6) || options.is_manual;
+    if disks {
         // A tiny table of exits would reach the limit of `L33`, which takes over 1,024 exits in production.
         config.locks.tables = Config::lan().locks.tables;
     }
@@ -399,27 +411,30 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     if seed % 4 == 1 {
         c.world.network.draw_regions(seed);
     }
-    let disks = rng.chance(0.5) || options.is_manual;
     if disks {
-        c.add_disks(Duration::from_millis([1, 20, 300][rng.below(3)]));
-        c.forgets = if options.is_manual { [0.0, 0.0, 0.3] } else { [0.0, 0.2, 0.5] }[rng.below(3)];
+        draw_disks(&mut c, &mut rng);
     }
     let (rolls, drifts) = (rng.chance(0.2), rng.chance(0.25));
     let swaps = hosts >= 6 && rng.chance(0.3);
     let faults = 5 + rng.below(20);
     c.hold_for = Some(hold_for);
-    if options.is_manual {
-        manual::add_visitors(&mut c, &mut rng);
+    if options.is_manual || rng.chance(0.3) {
+        servers::add_visitors(&mut c, &mut rng);
     }
-    for host in 0..if swaps && !options.is_manual { 3 } else { hosts } {
+    let keeps_directories = c.forgets == 0.0 && c.world.hosts.iter().all(|host| host.disk.is_some());
+    c.check.borrow_mut().is_strict |= keeps_directories;
+    for host in 0..hosts {
         if host < c.servers || rng.chance(0.5) {
             c.start(host);
         }
         c.run_for(Duration::from_millis(rng.below(500) as u64));
     }
-    c.bootstrap_manually();
-    if swaps && options.is_manual {
-        // The bootstrap has needed most of the seeds.
+    // In the other histories, faults can come before the first lock.
+    if options.is_manual || swaps || rng.chance(0.8) {
+        c.bootstrap();
+    }
+    if swaps {
+        // The bootstrap has needed all seeds.
         for host in 3..hosts {
             c.leave(host);
             c.run_up_to(Duration::from_secs(20), Duration::from_secs(1), |c| !c.world.is_up(host));
@@ -446,10 +461,10 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
             break;
         }
         if options.is_manual && rng.chance(0.2) {
-            manual::repeat_command(&mut c);
+            servers::repeat_command(&mut c);
         }
-        if options.is_manual && rng.chance(0.1) {
-            manual::restart_servers(&mut c)
+        if rng.chance(0.1) {
+            servers::restart_servers(&mut c)
         } else if drifts {
             drift(&mut c)
         } else {
@@ -469,18 +484,14 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     c.end(again)
 }
 
-/// Ends all faults. Then each living member must soon get a lock for a key of its own, unless too many voters
-/// were lost without a proof. With manual bootstrap, all hosts return, and an operator ends any wait.
-/// Returns the time until all had a lock.
+/// Ends all faults. Then each living member must soon get a lock for a key of its own, unless it reports missing voters
+/// or seeds. In that case all hosts return, and an operator ends any remaining wait. Returns the time until all had a
+/// lock, if that needed neither.
 pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
     heal(c);
     c.world.network.loss = Loss::Independent(0.01);
     c.run_for(Duration::from_secs(6));
-    let is_manual = c.world.config.locks.is_bootstrap_manual;
-    if is_manual {
-        c.forgets = 0.0;
-        start_missing(c, 1.0);
-    }
+    c.forgets = 0.0;
     if c.living().is_empty() {
         c.start(0);
     }
@@ -496,17 +507,29 @@ pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
     if waits.is_empty() {
         return Some(last.since(healed));
     }
-    let failure = if is_manual {
-        manual::follow_remedy(c, &mut waits).err()
-    } else {
-        (!has_lost_voters(c, &waits)).then(|| "no lock within 90 s".to_owned())
-    };
-    if let Some(failure) = failure {
+    if let Err(failure) = resume_stopped_locks(c, &mut waits, from) {
         let known = Vec::from_iter(c.world.members().filter_map(|(_, gossip)| gossip.locks_term()));
         let failure = format!("{failure} for {waits:?}; terms {known:?}; {}", c.states());
         c.check.borrow_mut().failure.get_or_insert(failure);
     }
     None
+}
+
+/// Starts the missing hosts, and then follows the advice of `health()` if requests still wait.
+fn resume_stopped_locks(
+    c: &mut Cluster,
+    waits: &mut BTreeSet<(usize, u64)>,
+    from: usize,
+) -> Result<(), String> {
+    if !has_lost_voters(c) && !reports_missing_host(c, waits) && !lacks_saved_voter(&c.world) {
+        return Err("no lock within 90 s".to_owned());
+    }
+    if c.living().len() < c.hosts() {
+        start_missing(c, 1.0);
+        await_grants(c, waits, from);
+    }
+    c.figures.count("resumed when all hosts were back", usize::from(waits.is_empty()));
+    if waits.is_empty() { Ok(()) } else { servers::follow_remedy(c, waits) }
 }
 
 /// Waits up to [`AGAIN_WITHIN`] for the requests in `waits`, each of which is a host and a number, and removes those
@@ -526,8 +549,8 @@ pub(super) fn await_grants(c: &mut Cluster, waits: &mut BTreeSet<(usize, u64)>, 
     last
 }
 
-/// Whether too few voters or seeds are running for the requests in `waits`, each of which is a host and a number.
-fn has_lost_voters(c: &mut Cluster, waits: &BTreeSet<(usize, u64)>) -> bool {
+/// Whether too few voters are running for a quorum.
+fn has_lost_voters(c: &Cluster) -> bool {
     let ids = c.ids();
     let known: Vec<Term> = c.world.members().filter_map(|(_, gossip)| gossip.locks_term().cloned()).collect();
     let decide = |voters: &[MemberId], coordinator: MemberId| {
@@ -544,18 +567,20 @@ fn has_lost_voters(c: &mut Cluster, waits: &BTreeSet<(usize, u64)>) -> bool {
                 && rival.voters.iter().any(|voter| voter.presence == Presence::Dead)
         })
     });
-    // Before a group's first lock, most members must live, and none may wait for a dead member's state (`J1`).
-    let is_first = !known.iter().any(|term| c.groups.granting.contains(&term.group));
-    let living = c.living();
-    let awaits_state = |host: &usize| reports_incomplete_state(&c.world, *host);
-    let needs_hosts =
-        living.len() * 2 <= c.hosts() || living.len() < c.hosts() && living.iter().any(awaits_state);
+    awaits_lost || !known.is_empty() && !known.iter().any(can)
+}
+
+/// Whether a host is down before a group's first lock, and each request in `waits` reports a wait. A new group needs
+/// every seed or the last voters' directories, and the state of dead members (`J1`).
+fn reports_missing_host(c: &Cluster, waits: &BTreeSet<(usize, u64)>) -> bool {
+    let ids = c.ids();
+    let mut known = c.world.members().filter_map(|(_, gossip)| gossip.locks_term());
+    let is_first = !known.any(|term| c.groups.granting.contains(&term.group));
     // Only the voters of a new group know that it still lacks its majority (`L23`).
     let coordinator_of = |host: usize| ids.get(&c.world.gossip(host)?.locks_term()?.coordinator);
-    let reports = |host: &usize| awaits_state(host) || reports_no_locks(&c.world, *host);
+    let reports =
+        |host: &usize| reports_incomplete_state(&c.world, *host) || reports_no_locks(&c.world, *host);
     let is_reported =
         waits.iter().all(|(host, _)| reports(host) || coordinator_of(*host).is_some_and(reports));
-    let few = is_first && needs_hosts && is_reported;
-    c.figures.count("excused by a reported wait for the first lock", usize::from(few));
-    few || awaits_lost || !known.is_empty() && !known.iter().any(can)
+    is_first && c.living().len() < c.hosts() && is_reported
 }

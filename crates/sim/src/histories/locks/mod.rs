@@ -8,8 +8,8 @@ mod exits;
 mod fault_free;
 mod founding;
 mod history;
-mod manual;
 mod seeds;
+mod servers;
 mod terms;
 #[cfg(test)]
 mod tests;

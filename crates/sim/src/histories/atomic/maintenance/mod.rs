@@ -1,7 +1,7 @@
 //! Randomized tests of the maintenance of servers: restarts, moves, rollouts and retirements, some of them beside a
 //! partition (`L6`, `L31`). Members may share servers, lock rarely, lack `storage` and change their profile.
 //!
-//! An exception of the manual applies only if the operations meet its conditions. None applies with manual bootstrap.
+//! An exception of the manual applies only if the operations meet its conditions.
 
 mod fleet;
 mod plan;
@@ -32,20 +32,8 @@ struct Run {
     fleet: Fleet,
     /// The operations meet an exception of "One group of voters" in `docs/reference/guarantees.md`.
     may_split: bool,
-    /// All members have restarted since the last lock, so that no voter runs.
-    lacks_voters: bool,
     /// Since the last lock, a member without `storage` has stopped unseen, and no member has its address.
     may_need_operator: bool,
-}
-
-/// What has happened in an [`Operation::Restart`] by the time its hosts start again.
-struct Restart<'a> {
-    hosts: &'a [usize],
-    /// No member has kept running.
-    is_full: bool,
-    kills: usize,
-    moves: bool,
-    split: Split,
 }
 
 pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
@@ -54,12 +42,8 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
 }
 
 fn play(seed: u64, plan: Plan, options: &RunOptions) -> (Figures, Option<String>) {
-    let mut run = Run {
-        fleet: Fleet::new(seed, plan.clone(), options),
-        may_split: false,
-        lacks_voters: false,
-        may_need_operator: false,
-    };
+    let mut run =
+        Run { fleet: Fleet::new(seed, plan.clone(), options), may_split: false, may_need_operator: false };
     let failure = run.play().err().map(|why| format!("{why}; {plan:?}"));
     (run.fleet.users.figures, failure)
 }
@@ -113,21 +97,15 @@ impl Run {
         Ok(())
     }
 
-    fn is_manual(&self) -> bool {
-        self.fleet.users.world.config.locks.is_bootstrap_manual
-    }
-
     fn shuffled_members(&mut self) -> Vec<usize> {
         let Fleet { users, members, .. } = &mut self.fleet;
         users.rng.distinct(members.len(), members.len()).into_iter().map(|index| members[index]).collect()
     }
 
-    /// Stops a process, and returns whether it was killed.
-    fn stop(&mut self, host: usize, stop: Stop) -> bool {
+    fn stop(&mut self, host: usize, stop: Stop) {
         self.may_need_operator |= !self.fleet.has_disk(host) && self.fleet.is_split();
         let is_killed = self.fleet.stop(host, stop);
         self.fleet.users.figures.count(if is_killed { "kills" } else { "leaves" }, 1);
-        is_killed
     }
 
     fn move_away(&mut self, host: usize) {
@@ -142,7 +120,7 @@ impl Run {
         if split == Split::BeforeStops {
             self.cut_off(staying);
         }
-        let kills = self.stop_in_turn(restarting, stop);
+        self.stop_in_turn(restarting, stop);
         self.fleet.wait_up_to(DOWNTIME_MAX);
         if split == Split::AfterStops {
             self.cut_off(staying);
@@ -152,36 +130,18 @@ impl Run {
                 self.move_away(host);
             }
         }
-        self.record_exceptions(&Restart {
-            hosts: restarting,
-            is_full: staying.is_empty(),
-            kills,
-            moves,
-            split,
-        });
+        let lacks_disks = restarting.iter().any(|host| !self.fleet.has_disk(*host));
+        let are_stops_unseen = staying.is_empty() || split == Split::BeforeStops;
+        self.may_need_operator |= moves && lacks_disks && are_stops_unseen;
         self.fleet.start(restarting);
     }
 
-    /// Stops processes up to a second apart. Returns how many were killed.
-    fn stop_in_turn(&mut self, hosts: &[usize], stop: Stop) -> usize {
-        let mut kills = 0;
+    /// Stops processes up to a second apart.
+    fn stop_in_turn(&mut self, hosts: &[usize], stop: Stop) {
         for &host in hosts {
-            kills += usize::from(self.stop(host, stop));
+            self.stop(host, stop);
             self.fleet.wait_up_to(SECOND);
         }
-        kills
-    }
-
-    /// Records which exceptions of the manual apply to a restart.
-    fn record_exceptions(&mut self, restart: &Restart<'_>) {
-        let lacks_disks = restart.hosts.iter().any(|host| !self.fleet.has_disk(*host));
-        let are_stops_unseen = restart.is_full || restart.split == Split::BeforeStops;
-        self.may_need_operator |= restart.moves && lacks_disks && are_stops_unseen;
-        // `Groups` also checks that the crashed members were most of the voters.
-        let has_witnessed_crashes = restart.kills > 0 && restart.split == Split::AfterStops;
-        let has_exception = lacks_disks || has_witnessed_crashes || self.lacks_voters;
-        self.may_split = !self.is_manual() && self.fleet.is_split() && has_exception;
-        self.lacks_voters |= restart.is_full;
     }
 
     /// Restarts these members one at a time, and skips the servers that a partition has cut off. With `moves`, each
@@ -243,8 +203,8 @@ impl Run {
             old.push(last);
         }
         self.boot_behind_partition(&old, old_seeds, &new);
-        // Only the missing directory shows that its voter had chosen successors.
-        self.may_split = !self.is_manual();
+        // The new voters are no seeds of the old hosts, so only directories can show that `last` had successors.
+        self.may_split = self.fleet.plan.disks != Disks::All;
         self.fleet.users.figures.count("returns of replaced servers", 1);
         Ok(())
     }
@@ -268,10 +228,6 @@ impl Run {
         self.fleet.members = old_seeds;
         self.fleet.start(old);
         self.fleet.members = [old, new].concat();
-        // The old members learn of the new servers only from DNS.
-        for &host in &self.fleet.members {
-            self.fleet.users.world.list_seeds(host, &self.fleet.members);
-        }
     }
 
     /// Partitions the network. All members then compete for the job.
@@ -284,9 +240,12 @@ impl Run {
         if self.fleet.members.iter().any(|host| self.fleet.is_cut_off(*host)) {
             self.fleet.users.figures.count("partitions", usize::from(self.fleet.is_split()));
             self.fleet.wait(AFTERMATH);
+            // Replaced servers learn of the new ones only from DNS.
+            for &host in &self.fleet.members {
+                self.fleet.users.world.list_seeds(host, &self.fleet.members);
+            }
             self.fleet.cut_off(&[]);
             self.fleet.wait(SETTLE_TIME);
-            self.lacks_voters = false;
         }
     }
 
@@ -313,7 +272,6 @@ impl Run {
     fn lock_on(&mut self, host: usize) -> Result<(), String> {
         let has_locked = self.fleet.pass_job_to(host);
         self.check_violations()?;
-        self.lacks_voters = false;
         if has_locked {
             return Ok(());
         }

@@ -67,7 +67,7 @@ impl Plan {
         let members = pick(rng, [2, 3, 3, 3, 3, 4, 5]);
         let locks_rarely = rng.chance(0.6);
         let mut operations = Vec::new();
-        // An idle cluster forms no new group after a full restart, so later operations meet only saved voters.
+        // Without disks, an idle cluster forms no new group after a full restart, so later operations meet no voters.
         if locks_rarely && rng.chance(0.5) {
             let (stop, moves) = (draw_stop(rng), rng.chance(0.2));
             operations.push(Operation::Restart { staying: 0, stop, moves, split: Split::Never });

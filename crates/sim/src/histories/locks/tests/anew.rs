@@ -1,34 +1,40 @@
-//! Two of three members that start anew while they are cut off from the third one (`L17`). Nobody can tell
-//! them from the first members of a cluster, so a key may then have two holders until all have met.
+//! Two of three members without disks start anew while they are cut off from the third one (`L17`). If that one is no
+//! seed, they cannot tell this from a first start, and a key may have two holders until all have met.
 
 use std::time::Duration;
 
-use hearsay_locks::types::{LockRule, Term};
+use hearsay_locks::types::Term;
 use hearsay_proto::Config;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::time::Mono;
 
 use crate::histories::locks::history::begin_anew;
 use crate::histories::locks::{Checker, Cluster};
-use crate::histories::play_without;
+use crate::histories::play;
 use crate::network::BRIDGE;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Three members with the same seeds. Member 0 has got a lock, so there is a group.
-fn three_with_a_lock() -> Cluster {
+fn three_with_a_lock(seeds: &[usize]) -> Cluster {
     let mut c = Cluster::new(1, 3, Config::lan(), false);
+    c.seeds = Some(seeds.to_vec());
     c.check.borrow_mut().same_seeds = true;
     (0..3).for_each(|host| c.start(host));
-    c.run_for(SECOND);
+    c.run_for(SECOND * 6);
     c.lock(0, 1, SECOND * 5).unwrap();
     c.run_for(SECOND * 3);
     c
 }
 
 #[test]
-fn two_of_three_that_start_anew_out_of_sight_have_locks_of_their_own_until_they_meet_the_third() {
-    let mut c = three_with_a_lock();
+fn two_seeds_that_start_anew_out_of_sight_have_locks_of_their_own_only_if_the_third_member_is_no_seed() {
+    assert_eq!(holders_after_restart(&[0, 1, 2]), 1);
+    assert_eq!(holders_after_restart(&[1, 2]), 2);
+}
+
+fn holders_after_restart(seeds: &[usize]) -> usize {
+    let mut c = three_with_a_lock(seeds);
     // The survivor knows that both have ended, and goes on alone.
     (1..3).for_each(|host| c.crash(host));
     c.run_for(SECOND * 10);
@@ -37,13 +43,14 @@ fn two_of_three_that_start_anew_out_of_sight_have_locks_of_their_own_until_they_
     (1..3).for_each(|host| c.start(host));
     c.lock(1, 1, SECOND * 30).unwrap();
     c.run_for(SECOND * 20);
-    assert_eq!(c.check.borrow().granted.len(), 2);
+    let holders = c.check.borrow().granted.len();
     assert_eq!(c.check.borrow().failure, None);
     c.world.network.heal();
     c.run_for(SECOND * 45);
     let now = c.world.now;
     c.check.borrow_mut().check_met(now);
     assert_eq!(c.check.borrow().failure, None);
+    holders
 }
 
 /// Members 0 and 1 are left of five. The new member 4 could reach them, but has joined through 2 and 3, which
@@ -53,7 +60,7 @@ fn a_member_that_is_asked_to_found_a_group_looks_for_one_at_its_other_seeds() {
     for seed in 0..8 {
         let mut c = Cluster::new(seed, 5, Config::lan(), false);
         (0..5).for_each(|host| c.start(host));
-        c.run_for(SECOND);
+        c.run_for(SECOND * 6);
         c.lock(0, 1, SECOND * 5).unwrap();
         for host in 2..5 {
             c.run_for(SECOND * 5);
@@ -72,30 +79,27 @@ fn a_member_that_is_asked_to_found_a_group_looks_for_one_at_its_other_seeds() {
 }
 
 /// Counts the clusters that have two holders of a key, although their members saw each other.
-fn wrong_clusters(seeds: u64, without: Option<LockRule>) -> u64 {
-    let history = |seed: u64, without| {
-        let mut config = Config::lan();
-        config.locks.without = without;
-        let mut c = Cluster::new(seed, 3, config, false);
+fn wrong_clusters(seeds: u64) -> u64 {
+    let history = |seed: u64| {
+        let mut c = Cluster::new(seed, 3, Config::lan(), false);
         c.check.borrow_mut().same_seeds = true;
         c.world.network.delay = Duration::from_millis([1, 10, 40][(seed % 3) as usize]);
         (0..3).for_each(|host| c.start(host));
         begin_anew(&mut c);
         c.end(None)
     };
-    play_without(0..seeds, 1, without, history).failed
+    play(0..seeds, 1, false, history).failed
 }
 
 #[test]
 fn members_that_start_anew_found_no_group_once_they_see_the_third() {
-    assert_eq!(wrong_clusters(crate::sample(60, 240), None), 0);
-    assert!(wrong_clusters(240, Some(LockRule::Newcomers)) > 0);
+    assert_eq!(wrong_clusters(crate::sample(60, 240)), 0);
 }
 
 #[test]
 fn members_that_restart_one_after_the_other_out_of_sight_found_no_group_beside_another() {
     for pause in [1, 8, 30] {
-        let mut c = three_with_a_lock();
+        let mut c = three_with_a_lock(&[1, 2]);
         c.world.network.partition(|host| u32::from(host == 0));
         for host in 1..3 {
             c.run_for(SECOND * pause);

@@ -43,6 +43,17 @@ fn three(config: Config) -> Cluster {
     c
 }
 
+/// Member 0 is no seed, and holds a lock.
+fn with_one_unlisted(members: usize, config: Config) -> Cluster {
+    let mut c = Cluster::new(1, members, config, false);
+    c.check.borrow_mut().same_seeds = true;
+    c.seeds = Some(Vec::from_iter(1..members));
+    (0..members).for_each(|host| c.start(host));
+    c.lock(0, 1, SECOND * 10);
+    c.run_for(SECOND * 10);
+    c
+}
+
 fn merges_reported(c: &Cluster) -> usize {
     c.world.members().filter(|(host, gossip)| gossip.groups_merged(c.world.clock(*host)).is_some()).count()
 }
@@ -54,19 +65,61 @@ fn seeds_that_restart_together_bootstrap_no_second_group() {
 
 #[test]
 fn restarted_seeds_wait_for_the_call_of_a_running_member() {
+    let has_second_group = |without, variant: u32| {
+        let mut config = Config::lan();
+        config.locks.without = without;
+        let mut c = with_one_unlisted(4, config);
+        (1..4).for_each(|host| c.crash(host));
+        c.run_for(SECOND * 80 + SECOND * variant / 3);
+        c.world.network.set_regions(&[SECOND / 10; 2], |host| usize::from(host == 0));
+        (1..4).for_each(|host| c.start(host));
+        c.lock(1, 1, SECOND * 20);
+        c.run_for(SECOND * 15);
+        c.check.borrow().terms().filter(|term| term.number == 1).count() > 1
+    };
+    assert!(!(0..3).any(|variant| has_second_group(None, variant)));
     for rule in [LockRule::CallSeeds, LockRule::AwaitCalls] {
-        super::rules::assert_needed(rule, 4, 3, |c, variant| {
-            c.seeds = Some(vec![0, 1, 2]);
-            (0..4).for_each(|host| c.start(host));
-            c.lock(3, 1, SECOND * 10);
-            c.run_for(SECOND * 10);
-            (0..3).for_each(|host| c.crash(host));
-            c.run_for(SECOND * 80 + SECOND * variant / 3);
-            c.world.network.set_regions(&[SECOND / 10; 2], |host| usize::from(host == 3));
-            (0..3).for_each(|host| c.start(host));
-            c.lock(0, 1, SECOND * 20);
-        });
+        assert!((0..3).any(|variant| has_second_group(Some(rule), variant)), "{rule:?}");
     }
+}
+
+#[test]
+fn vanished_members_that_decline_to_vote_do_not_delay_the_first_lock() {
+    let mut c = Cluster::new(1, 3, Config::lan(), false);
+    let mut laptop = Config::lan();
+    laptop.locks.declines_to_vote = true;
+    (1..3).for_each(|host| c.world.configure(host, laptop.clone()));
+    c.seeds = Some(vec![0]);
+    (0..3).for_each(|host| c.start(host));
+    c.run_for(SECOND * 10);
+    c.partition(&[0, 1, 1]);
+    c.run_for(SECOND * 25);
+    (0..3).for_each(|host| _ = c.lock(host, 1, SECOND * 60));
+    c.run_for(SECOND * 30);
+    assert_eq!(Vec::from_iter(c.check.borrow().granted.iter().map(|(_, host, _)| *host)), [0]);
+}
+
+#[test]
+fn a_member_without_storage_reports_that_it_has_been_its_only_seed_for_a_minute() {
+    let reports = |seeds: &[usize], config, has_disks| {
+        let mut c = Cluster::new(1, 3, config, false);
+        if has_disks {
+            c.add_disks(SECOND / 200);
+        }
+        c.seeds = Some(seeds.to_vec());
+        (0..3).for_each(|host| c.start(host));
+        c.bootstrap();
+        [5, 45, 20].map(|seconds| {
+            c.run_for(SECOND * seconds);
+            (0..3)
+                .filter(|host| c.world.command(*host, |gossip, now| gossip.is_only_seed(now)).unwrap())
+                .count()
+        })
+    };
+    assert_eq!(reports(&[0], Config::lan(), false), [0, 0, 1]);
+    assert_eq!(reports(&[0, 1, 2], Config::lan(), false), [0; 3]);
+    assert_eq!(reports(&[0], Config::lan(), true), [0; 3]);
+    assert_eq!(reports(&[0], Config { bootstrap_expect: 2, ..Config::lan() }, false), [0; 3]);
 }
 
 /// The newcomer counts a majority, but yields to an initiator with a smaller ID, which knows of more dead members.
@@ -97,9 +150,7 @@ fn a_first_lock_that_waits_for_dead_members_is_reported_until_they_are_removed()
 
 #[test]
 fn the_coordinator_of_a_merged_group_sends_its_final_term_to_the_other_voter() {
-    let mut c = three(Config::lan());
-    c.lock(0, 1, SECOND * 10);
-    c.run_for(SECOND * 5);
+    let mut c = with_one_unlisted(3, Config::lan());
     restart_two_apart(&mut c);
     c.world.network.heal();
     let check = Rc::clone(&c.check);
@@ -155,7 +206,7 @@ fn a_manual_cluster_has_one_group_when_most_seeds_restart_during_a_partition() {
     let mut c = three(manual());
     permit(&mut c, 0);
     c.lock(0, 1, SECOND * 10);
-    c.run_for(SECOND * 5);
+    c.run_for(SECOND * 8);
     restart_two_apart(&mut c);
     assert_eq!(grants(&c), 1);
     c.world.network.heal();
@@ -176,9 +227,7 @@ fn an_automatic_member_cannot_bootstrap_a_manual_cluster() {
 
 #[test]
 fn all_members_report_a_merge_of_two_groups_that_granted_locks_for_ten_minutes() {
-    let mut c = three(Config::lan());
-    c.lock(0, 1, SECOND * 10);
-    c.run_for(SECOND * 5);
+    let mut c = with_one_unlisted(3, Config::lan());
     restart_two_apart(&mut c);
     assert_eq!((grants(&c), merges_reported(&c)), (2, 0));
     c.world.network.heal();

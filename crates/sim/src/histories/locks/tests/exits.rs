@@ -33,7 +33,7 @@ fn a_new_process_at_the_address_of_a_holder_shortens_no_lease() {
 
 #[test]
 fn a_newcomer_that_firewalls_reject_bootstraps_no_group() {
-    is_found_only_without(LockRule::LocalRefusal, 2, "held twice");
+    is_found_only_without(LockRule::LocalRefusal, 2, "beside group");
 }
 
 /// A cluster with one spare host, whose member 0 is the coordinator and holds key 1.

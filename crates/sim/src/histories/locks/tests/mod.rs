@@ -12,7 +12,6 @@ use std::time::Duration;
 use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 use hearsay_proto::rng::Rng;
-use hearsay_proto::time::Mono;
 
 use super::cluster::between;
 use super::deployment::{bear, kill, load};
@@ -31,10 +30,18 @@ fn with_manual_bootstrap_locks_stay_exclusive_and_resume_once_all_directories_ar
 }
 
 #[test]
-fn with_manual_bootstrap_a_visitor_or_a_repeated_command_splits_the_locks_without_their_rules() {
-    for rule in [LockRule::ManualPeers, LockRule::MustResume] {
-        let options = RunOptions { is_manual: true, without: Some(rule), ..RunOptions::default() };
-        assert_eq!(run_many(0..300, 1, &options).failed, 1, "{rule:?}");
+fn with_manual_bootstrap_a_repeated_command_would_split_the_locks_without_its_rule() {
+    let options =
+        RunOptions { is_manual: true, without: Some(LockRule::MustResume), ..RunOptions::default() };
+    assert_eq!(run_many(0..300, 1, &options).failed, 1);
+}
+
+#[test]
+fn the_histories_find_a_second_group_if_most_seeds_or_most_directories_suffice() {
+    for rule in [LockRule::EverySeed, LockRule::EveryDirectory] {
+        for kind in [Kind::Random, Kind::Maintenance] {
+            assert_eq!(failures(kind, 0..300, Some(rule)).len(), 1, "{rule:?}");
+        }
     }
 }
 
@@ -50,7 +57,7 @@ fn a_resumed_group_grants_locks_although_a_member_reports_the_previous_term() {
     c.world.configure(BYSTANDER, config);
     c.add_disks(Duration::from_millis(5));
     (0..=BYSTANDER).for_each(|host| c.start(host));
-    c.bootstrap_manually();
+    c.bootstrap();
     c.run_for(second * 10);
     c.world.network.partition(|host| u32::from(host == BYSTANDER));
     for host in 0..BYSTANDER {
@@ -66,12 +73,6 @@ fn a_resumed_group_grants_locks_although_a_member_reports_the_previous_term() {
     c.lock(0, 1, second * 60).unwrap();
     c.run_for(second * 60);
     assert_eq!((c.check.borrow().granted.len(), c.has_failed()), (2, false), "{}", c.states());
-}
-
-/// Only a member that waits for no saved voter has the address at which one of them was replaced (`L31`).
-#[test]
-fn an_initiator_learns_the_addresses_of_the_saved_voters_from_its_peers() {
-    assert_eq!(failures(Kind::Random, 914_654..914_655, None), []);
 }
 
 fn failures(kind: Kind, seeds: Range<u64>, without: Option<LockRule>) -> Vec<(u64, String)> {
@@ -131,6 +132,7 @@ fn locks_never_stop_when_processes_are_killed_together() {
 fn busy(seed: u64, hosts: usize, members: usize) -> Cluster {
     let mut c = Cluster::new(seed, hosts, Config::lan(), false);
     c.hold_for = Some(|rng| between(rng, 1, 20));
+    c.seeds = Some((0..members).collect());
     (0..members).for_each(|host| c.start(host));
     load(&mut c, Duration::from_secs(8));
     c
@@ -218,26 +220,28 @@ fn a_keeper_that_knows_the_holders_again_tells_the_voters_at_once() {
     }
 }
 
-/// Two members start while nobody runs at their third seed. Returns how long they need for the first lock.
-fn first_lock(is_third_in_sight: bool) -> Duration {
-    let mut c = Cluster::new(1, 3, Config::lan(), false);
-    c.world.network.partition(|host| u32::from(host == 2 && !is_third_in_sight));
-    c.start(0);
-    c.start(1);
-    c.lock(0, 1, Duration::from_secs(30));
-    c.run_for(Duration::from_secs(10));
-    c.check.borrow().granted.first().unwrap().0.since(Mono(0))
-}
-
 #[test]
-fn a_founder_waits_for_the_leases_at_a_remote_seed_that_refuses_or_is_silent() {
-    assert!(first_lock(true) > Duration::from_secs(5), "the refusal may come from a firewall");
-    assert!(first_lock(false) > Duration::from_secs(5), "it may hold a lock of a group that has just ended");
+fn the_first_lock_waits_for_a_remote_seed_that_refuses_or_is_silent_and_then_for_a_lease() {
+    for is_silent in [false, true] {
+        let mut c = Cluster::new(1, 3, Config::lan(), false);
+        c.world.network.partition(|host| u32::from(host == 2 && is_silent));
+        (0..2).for_each(|host| c.start(host));
+        c.lock(0, 1, Duration::from_secs(60));
+        c.run_for(Duration::from_secs(30));
+        assert_eq!(c.coordinator(), None, "a refusal may come from a firewall");
+        c.world.network.heal();
+        c.start(2);
+        let began = c.world.now;
+        c.run_for(Duration::from_secs(10));
+        let took = c.check.borrow().granted.first().unwrap().0.since(began);
+        assert!(took > Duration::from_secs(5), "a holder may have outlived the seeds: {took:?}");
+    }
 }
 
 #[test]
 fn a_newcomer_knows_of_the_group_as_soon_as_somebody_lets_it_in() {
     let mut c = Cluster::new(1, 3, Config::lan(), false);
+    c.seeds = Some(vec![0, 1]);
     c.start(0);
     c.start(1);
     c.lock(0, 1, Duration::from_secs(30));
@@ -262,11 +266,9 @@ fn a_founder_looks_for_those_who_run_at_its_seeds() {
         (0..5).for_each(|host| c.start(host));
         c.run_for(Duration::from_millis(500));
         c.world.network.heal();
-        let began = c.world.now;
         c.lock(0, 1, Duration::from_secs(30));
-        c.run_for(Duration::from_secs(10));
-        let took = c.check.borrow().granted.first().unwrap().0.since(began);
-        assert!(took < Duration::from_secs(2), "seed {seed}: {took:?}");
+        c.run_for(Duration::from_secs(2));
+        assert_eq!(c.coordinator(), Some(0), "seed {seed}");
     }
 }
 
@@ -283,8 +285,8 @@ fn an_only_seed_that_restarts_founds_no_group_beside_that_of_the_others() {
             c.start(host);
             c.run_for(Duration::from_secs(1));
         }
-        c.lock(1, 1, Duration::from_secs(5));
-        c.run_for(Duration::from_secs(3));
+        c.lock(1, 1, Duration::from_secs(10));
+        c.run_for(Duration::from_secs(6));
         if seed % 3 == 0 {
             c.leave(0)
         } else {
@@ -311,7 +313,7 @@ fn end_proxy_of_holder(is_said: bool) -> Option<String> {
         c.run_for(Duration::from_secs(2));
     }
     c.lock(2, 1, Duration::from_secs(5));
-    c.run_for(Duration::from_secs(3));
+    c.run_for(Duration::from_secs(5));
     c.lock(0, 1, Duration::from_secs(30));
     c.world.end_proxy(2);
     c.run_for(Duration::from_secs(10));
@@ -363,8 +365,9 @@ fn members_that_the_user_gives_up_stop_no_locks() {
 #[test]
 fn newcomers_vote_at_once_where_few_voters_are_left() {
     let mut c = Cluster::new(1, 5, Config::lan(), false);
+    c.seeds = Some(vec![0, 1, 2]);
     (0..3).for_each(|host| c.start(host));
-    c.run_for(Duration::from_secs(1));
+    c.run_for(Duration::from_secs(6));
     c.lock(0, 1, Duration::from_secs(5));
     c.run_for(Duration::from_secs(4));
     (3..5).for_each(|host| c.start(host));
@@ -384,10 +387,9 @@ fn newcomers_vote_at_once_where_few_voters_are_left() {
 #[test]
 fn two_members_that_leave_together_hand_over_to_a_newcomer() {
     let mut c = Cluster::new(1, 3, Config::lan(), false);
-    for host in 0..2 {
-        c.start(host);
-        c.run_for(Duration::from_secs(1));
-    }
+    c.seeds = Some(vec![0, 1]);
+    (0..2).for_each(|host| c.start(host));
+    c.run_for(Duration::from_secs(6));
     c.lock(0, 1, Duration::from_secs(5));
     c.run_for(Duration::from_millis(100));
     c.start(2);
@@ -416,6 +418,11 @@ fn the_last_member_still_gets_locks_when_all_others_are_killed() {
         c.run_for(Duration::from_secs(5));
         let last = members - 1;
         (0..last).for_each(|host| c.crash(host));
+        if !c.world.gossip(last).unwrap().voters().iter().any(|voter| c.ids().contains_key(&voter.id)) {
+            // A member that was no voter starts a new group, which needs every seed.
+            c.list_seeds(vec![last]);
+            c.world.refresh_seeds(last);
+        }
         let began = c.world.now;
         c.lock(last, 1, Duration::from_secs(20));
         c.run_for(Duration::from_secs(20));
@@ -455,6 +462,7 @@ fn locks_again_after_reboot(disks: bool) -> Option<Duration> {
 fn a_copy_of_the_folder_of_a_keeper_does_not_say_that_it_has_ended() {
     let mut c = Cluster::new(1, 3, Config::lan(), false);
     c.add_disks(Duration::from_millis(5));
+    c.seeds = Some(vec![0, 1]);
     (0..2).for_each(|host| c.start(host));
     c.run_for(Duration::from_secs(2));
     c.lock(0, 1, Duration::from_secs(10));
@@ -485,6 +493,7 @@ fn a_quiet_keeper_that_was_replaced_revives_nothing() {
         let mut config = Config::lan();
         config.locks.blocked_max = u64::MAX;
         let mut c = Cluster::new(1, 7, config, false);
+        c.seeds = Some((0..5).collect());
         if disks {
             c.add_disks(Duration::from_millis(5));
         }
@@ -531,8 +540,8 @@ fn a_member_that_is_busy_with_one_key_gets_another_one() {
         c.start(host);
         c.run_for(Duration::from_secs(1));
     }
-    let first = c.lock(0, 1, Duration::from_secs(5)).unwrap();
-    c.run_for(Duration::from_secs(2));
+    let first = c.lock(0, 1, Duration::from_secs(10)).unwrap();
+    c.run_for(Duration::from_secs(6));
     let wanted = c.lock(1, 1, Duration::from_secs(60)).unwrap();
     c.run_for(Duration::from_millis(100));
     // It is called when its turn comes, and does not answer.
@@ -558,7 +567,7 @@ fn nobody_loses_a_lock_when_the_member_leaves_that_grants_them() {
     for seed in 0..8 {
         let mut c = Cluster::new(seed, 3, Config::lan(), false);
         (0..3).for_each(|host| c.start(host));
-        c.run_for(Duration::from_secs(1));
+        c.run_for(Duration::from_secs(6));
         let mut held = Vec::new();
         for host in 0..3 {
             held.push(c.lock(host, 1 + host as u128, Duration::from_secs(5)).unwrap());

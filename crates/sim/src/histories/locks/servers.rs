@@ -1,4 +1,4 @@
-//! What only histories with manual bootstrap do: servers restart beside visitors, and operators repeat their command.
+//! Most servers restart behind a partition, beside visitors, and operators run their commands.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,12 +21,13 @@ pub(super) fn add_visitors(c: &mut Cluster, rng: &mut Rng) {
             c.jobs.insert(host);
         }
     }
-    c.figures.count("members without the option", c.hosts() - c.servers);
+    c.figures.count("visitors", c.hosts() - c.servers);
 }
 
 /// Most or all servers exit, and restart behind a partition. The members that stay may have seen those exits.
 pub(super) fn restart_servers(c: &mut Cluster) {
     let restarting = visitors::draw_restarting(c.servers, &mut c.rng);
+    c.figures.count("restarts of most servers", 1);
     let is_graceful = c.rng.chance(0.3);
     for &host in &restarting {
         if is_graceful {
@@ -53,7 +54,7 @@ pub(super) fn restart_servers(c: &mut Cluster) {
     lock_between(c, 5_000, 15_000);
 }
 
-/// Runs `hearsay bootstrap-locks` again on a random server.
+/// With manual bootstrap, runs `hearsay bootstrap-locks` again on a random server.
 pub(super) fn repeat_command(c: &mut Cluster) {
     let host = c.rng.below(c.servers);
     if c.runs(host) && repeat_bootstrap(&mut c.world, host) {
@@ -62,11 +63,10 @@ pub(super) fn repeat_command(c: &mut Cluster) {
     }
 }
 
-/// Locks have not resumed although all hosts are back. Only a lost disk, a voter without a disk or a voter's crash
-/// before its first write may cause that. Each waiting member must then report an error, and the command that one of
-/// them names must grant all of `waits`.
+/// Locks have not resumed although all hosts are back. Only a voter that left no vote may cause that. Each waiting member
+/// must then report an error, and the command that one of them names must grant all of `waits`.
 pub(super) fn follow_remedy(c: &mut Cluster, waits: &mut BTreeSet<(usize, u64)>) -> Result<(), String> {
-    if !lacks_saved_voter(&c.world) && !c.has_lost_disk && !c.groups.has_diskless_voter(&c.world) {
+    if !lacks_saved_voter(&c.world) {
         return Err("no lock within 90 s, although all directories are back,".to_owned());
     }
     let remedy_of = |(host, _): &(usize, u64)| Some((*host, Remedy::of(&c.world, *host)?));
