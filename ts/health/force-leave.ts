@@ -9,7 +9,6 @@ export const PHI_OVERDUE = 8
 /** The problems whose `member` is a process that locks or updates wait for. */
 const AWAITED_MEMBER_CODES: ReadonlySet<ProblemCode> = new Set([
   'no-lock-quorum',
-  'locks-not-bootstrapped',
   'updates-waiting',
   'state-incomplete',
 ])
@@ -42,9 +41,7 @@ export function forceLeaveWarning(cluster: ClusterView, name: string): string | 
   const mayVote = ({ code, member: subject, evidence }: Health['problems'][number]): boolean => {
     if (subject === name) return AWAITED_MEMBER_CODES.has(code) || (!knowsVoters && 'vanished' in evidence)
     const namesNoMember = subject === undefined
-    const blocksLocks =
-      code === 'no-lock-quorum' || (code === 'locks-not-bootstrapped' && 'detail' in evidence)
-    return blocksLocks && namesNoMember && !knowsVoters && isDeadOrUnknown
+    return code === 'no-lock-quorum' && namesNoMember && !knowsVoters && isDeadOrUnknown
   }
   return isSilentVoter || cluster.health().problems.some(mayVote)
     ? `no member saw ${name} exit, and locks may depend on it: ${FORCE_LEAVE_RISK}`

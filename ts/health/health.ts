@@ -53,6 +53,7 @@ export type ProblemCode =
   | 'no-lock-quorum'
   | 'quorum-at-risk'
   | 'voters-without-storage'
+  | 'only-seed'
   | 'profiles-differ'
   | 'deployment-size-exceeded'
   | 'high-latency'

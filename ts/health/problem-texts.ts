@@ -196,13 +196,17 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
           `this member or its peers cannot keep up with the traffic: ${facts.dropped} messages were dropped, although the bandwidth limit was not reached`,
           'Check the members for CPU overload or throttling, and the network for congestion. Add CPU or write less. Until then, replication lags and broadcasts can be lost.',
         ],
-  'no-lock-quorum': ({ detail, member }) => [
+  'no-lock-quorum': ({ detail, member, facts }) => [
     `no lock can be granted without a quorum: ${detail}`,
-    missingVoterRemedy(member),
+    missingVoterRemedy(member, facts.hadStorage === 0 ? 'its previous address' : ORIGINAL_DIRECTORY),
   ],
   'voters-without-storage': ({ detail }) => [
     `this member has \`storage\`, but some voters have none, so locks can need an operator after a crash of all members: ${detail}`,
     'Set `storage` on these members too, or keep them from voting with `locks: { voter: false }`.',
+  ],
+  'only-seed': () => [
+    'this member is its only seed, so if it restarts while it cannot reach the others, a lock can have two holders',
+    'Set `storage` on all members, or list all servers in `seeds`.',
   ],
   'quorum-at-risk': ({ detail, facts }) => [
     `locks and updates would stop if ${detail} were lost: it runs ${facts.votersThere} of ${facts.voters} voters`,
@@ -224,16 +228,13 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `this member has not received the whole state, and ${member} at ${address}, which may have more of it, is unreachable; \`ready()\`, locks and updates wait`,
     `Bring ${member} back, or continue without the keys that only it had. ${forceLeaveAdvice(member)}`,
   ],
-  'locks-not-bootstrapped': ({ detail, member }) =>
-    detail
-      ? [`no lock can be granted: ${detail}`, missingVoterRemedy(member, ORIGINAL_DIRECTORY)]
-      : [
-          "no lock can be granted: `locks.bootstrap` is 'manual' in this cluster, and this member knows no voters that are running",
-          'If other members grant locks, repair the network between them and this member. Otherwise run once: hearsay bootstrap-locks',
-        ],
+  'locks-not-bootstrapped': () => [
+    "no lock can be granted: `locks.bootstrap` is 'manual' in this cluster, and this member knows no voters that are running",
+    'If other members grant locks, repair the network between them and this member. Otherwise run once: hearsay bootstrap-locks',
+  ],
   'lock-groups-merged': ({ facts }) => [
     `two groups of voters granted locks independently until ${formatUtc(epochMs() - (facts.agoMs ?? 0))}, so a lock may have had two holders, and confirmed updates may be lost`,
-    "Check the data that locks and `update` protect. To rule out a split brain, set `locks.bootstrap: 'manual'`.",
+    'Check the data that locks and `update` protect. To rule out a split brain, set `storage` on all voters.',
   ],
   'entries-discarded': describeDiscards,
   'deletes-unverified': ({ detail, facts }) => [
@@ -372,7 +373,7 @@ export function toProblem(found: Finding): Problem {
 }
 
 /** `member` is empty unless locks wait for that voter, and `forceLeave` ends the wait. */
-function missingVoterRemedy(member: string, directory = 'its storage directory'): string {
+function missingVoterRemedy(member: string, directory: string): string {
   return member
     ? `Reconnect ${member}, or start it with ${directory}. ${forceLeaveAdvice(member)}`
     : 'Restore the network or the seeds first. If you have confirmed that the missing processes have stopped, run: hearsay recover'
