@@ -1,7 +1,5 @@
 // Tests how the voter group is formed: by an operator, and after all members restart from disk.
-import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
-import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
@@ -54,7 +52,7 @@ test('bootstrapLocks names the missing members, and never advises itself', async
  * Starts three members, runs updates and makes them leave in turn. Restarts the first two, and returns
  * `start` for the third.
  */
-async function withoutTheLastMember(t: ExecutionContext, afterStop?: (address: string) => Promise<void>) {
+async function withoutTheLastMember(t: ExecutionContext) {
   const directory = await mkdtemp(join(tmpdir(), 'hearsay-test-'))
   const started: Cluster[] = []
   t.teardown(async () => {
@@ -71,7 +69,6 @@ async function withoutTheLastMember(t: ExecutionContext, afterStop?: (address: s
   const first = await start('a')
   const all = [first, await start('b', first), await start('c', first)]
   const last = all[2] as Cluster
-  const { address } = last.self
   await Promise.all(all.map((cluster) => cluster.ready({ members: 3, ...wait })))
   await settleVoters(all)
   for (const cluster of all) {
@@ -79,7 +76,6 @@ async function withoutTheLastMember(t: ExecutionContext, afterStop?: (address: s
     await order(last)
     await cluster.leave(wait)
   }
-  await afterStop?.(address)
   const a = await start('a')
   const b = await start('b', a)
   await until(() => [a, b].every((cluster) => problem(cluster, 'updates-waiting')?.member === 'c'))
@@ -88,7 +84,6 @@ async function withoutTheLastMember(t: ExecutionContext, afterStop?: (address: s
 
 test('updates wait for the member that stopped last, and continue from its value', async (t) => {
   const { a, b, start } = await withoutTheLastMember(t)
-  await a.lock('key', () => {}, wait)
   const error = await t.throwsAsync(order(a, { timeoutMs: 1_000 }), { message: /updates wait for c,/ })
   t.like(error, { code: 'ERR_HEARSAY_NO_QUORUM', mayHaveRun: false })
   t.regex(error.message, /ordered StatefulSet, start the members in parallel/)
@@ -97,28 +92,13 @@ test('updates wait for the member that stopped last, and continue from its value
   t.is(await order(b), 7)
 })
 
-test('forceLeave ends the wait for a member whose directory is lost', async (t) => {
+test('one forceLeave ends the waits of locks and updates for a member whose directory is lost', async (t) => {
   const { a, b } = await withoutTheLastMember(t)
-  await a.lock('key', () => {}, wait)
-  const recovery = await a.recoverQuorum()
-  t.like(recovery, { status: 'not-needed', directories: ['c'] })
-  t.regex(recovery.warnings.join(), /hearsay force-leave c/)
+  await until(() => problem(a, 'no-lock-quorum')?.severity === 'error', wait)
+  t.is(problem(a, 'no-lock-quorum')?.member, 'c')
+  t.like(await a.recoverQuorum(), { status: 'preview', lost: [{ name: 'c' }], directories: ['c'] })
   await a.forceLeave('c')
   t.is(await order(b), 5)
-})
-
-test('locks wait for the last voter while a process may run at its address', async (t) => {
-  await using server = createServer((socket) => socket.destroy())
-  const { a, b } = await withoutTheLastMember(t, async (address) => {
-    await once(server.listen(Number(address.split(':').at(-1)), '127.0.0.1'), 'listening')
-  })
-  const refusal = () => a.lock('key', () => 'granted', { timeoutMs: 1_000 }).catch(({ message }) => message)
-  for (let message = ''; !message.includes('behind a partition: c;'); message = await refusal())
-    t.not(message, 'granted')
-  await t.throwsAsync(a.lock('key', { timeoutMs: 7_000 }), { code: 'ERR_HEARSAY_NO_QUORUM' })
-  t.like(await a.recoverQuorum(), { status: 'preview', lost: [{ name: 'c' }] })
-  await b.forceLeave('c')
-  t.is(await a.lock('key', () => 'granted', wait), 'granted')
 })
 
 test('a lock that waits for seeds names the way out of a crash loop', async (t) => {

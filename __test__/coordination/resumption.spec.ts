@@ -1,4 +1,4 @@
-// Tests how locks resume from storage with manual bootstrap, and what an operator is told meanwhile.
+// Tests how locks resume from storage, and what an operator is told meanwhile.
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -16,10 +16,10 @@ const wait = { timeoutMs: 60_000 }
 const problem = (cluster: Cluster, code: string): Problem | undefined =>
   cluster.health().problems.find((found) => found.code === code)
 
-/** Returns a function that starts members with manual bootstrap. Each has the directory of its name, unless it is diskless. */
+/** Returns a function that starts members. Each has the directory of its name, unless it is diskless. */
 async function deployment(
   t: ExecutionContext,
-  diskless?: string,
+  { diskless, bootstrap }: { diskless?: string; bootstrap?: 'manual' | undefined } = {},
 ): Promise<(names: string[]) => Promise<Cluster[]>> {
   const directory = await mkdtemp(join(tmpdir(), 'hearsay-test-'))
   const started: Cluster[] = []
@@ -32,14 +32,13 @@ async function deployment(
     for (const name of names) {
       const seeds = members.slice(0, 1).map((seed) => seed.self.address)
       const storage = name === diskless ? undefined : { path: join(directory, name) }
-      const locks = { bootstrap: 'manual' } as const
       const member = await Cluster.start({
         failureDetector: { patienceMs: 30_000 },
         name,
         seeds,
         bind: '127.0.0.1:0',
         storage,
-        locks,
+        locks: { bootstrap },
         logger: {},
       })
       members.push(member)
@@ -50,9 +49,9 @@ async function deployment(
   }
 }
 
-async function bootstrap(members: Cluster[]): Promise<number> {
+async function lockWithAllVoters(members: Cluster[]): Promise<number> {
   const [first] = members as [Cluster]
-  await first.bootstrapLocks(wait)
+  await first.lock('job', () => {}, wait)
   await until(() => members.every((member) => member.voters().length === members.length))
   return first.lock('job', ({ token }) => token, wait)
 }
@@ -64,24 +63,24 @@ async function leaveInTurn(members: Cluster[]): Promise<void> {
 test('locks resume without an operator once all directories are back', async (t) => {
   const start = await deployment(t)
   const before = await start(NAMES)
-  const token = await bootstrap(before)
+  const token = await lockWithAllVoters(before)
   t.is(problem(before[0] as Cluster, 'voters-without-storage'), undefined)
   await leaveInTurn(before)
   const [first] = (await start(NAMES)) as [Cluster]
   t.true((await first.lock('job', (held) => held.token, wait)) > token)
-  t.is(problem(first, 'locks-not-bootstrapped'), undefined)
+  t.is(problem(first, 'no-lock-quorum'), undefined)
 })
 
 test('health names the voter whose directory is missing, and a command that works', async (t) => {
   const start = await deployment(t)
   const before = await start(NAMES)
-  await bootstrap(before)
+  await lockWithAllVoters(before)
   await leaveInTurn(before)
   const [first] = (await start(NAMES.slice(0, 2))) as [Cluster]
   // The answers change while the two members merge and learn of each other's directories.
   let waits: Problem[] = []
   await until(() => {
-    waits = first.health().problems.filter(({ code }) => code === 'locks-not-bootstrapped')
+    waits = first.health().problems.filter(({ code }) => code === 'no-lock-quorum')
     return waits.length === 1 && waits[0]?.member === 'web-10'
   })
   const command = waits[0]?.remedy.split(': hearsay ').at(-1) ?? ''
@@ -94,6 +93,20 @@ test('health names the voter whose directory is missing, and a command that work
   t.regex(waits[0]?.remedy ?? '', /a copy or a restored backup does not count/)
 
   const env = { HEARSAY_HTTP: (await first.listen({ port: 0 })).url }
+  const { code, stderr } = await hearsay(command.split(' '), env)
+  t.is(code, 0, stderr)
+  t.is(await first.lock('job', () => 'granted', wait), 'granted')
+})
+
+test('a repeated manual bootstrap does not override a missing directory', async (t) => {
+  const start = await deployment(t, { bootstrap: 'manual' })
+  const before = await start(NAMES)
+  await before[0]?.bootstrapLocks(wait)
+  await lockWithAllVoters(before)
+  await leaveInTurn(before)
+  const [first] = (await start(NAMES.slice(0, 2))) as [Cluster]
+  await until(() => problem(first, 'no-lock-quorum')?.member === 'web-10')
+  const env = { HEARSAY_HTTP: (await first.listen({ port: 0 })).url }
   const repeated = await hearsay(['bootstrap-locks'], env)
   t.is(repeated.code, 1)
   t.regex(repeated.stderr, /last voters: web-10;.*`hearsay force-leave web-10`/)
@@ -102,14 +115,20 @@ test('health names the voter whose directory is missing, and a command that work
     code: 'ERR_HEARSAY_NO_QUORUM',
     message: /bootstrapped before, so nothing was changed/,
   })
-  const { code, stderr } = await hearsay(command.split(' '), env)
-  t.is(code, 0, stderr)
-  t.is(await first.lock('job', () => 'granted', wait), 'granted')
+})
+
+test('a server with storage resumes without the worker that outlived it, and had none', async (t) => {
+  const start = await deployment(t, { diskless: 'worker' })
+  const before = await start(['server', 'worker'])
+  const token = await lockWithAllVoters(before)
+  await leaveInTurn(before)
+  const [server] = (await start(['server'])) as [Cluster]
+  t.true((await server.lock('job', (held) => held.token, wait)) > token)
 })
 
 test('a member with storage warns of a voter without it, and names both remedies', async (t) => {
-  const members = await (await deployment(t, 'web-2'))(NAMES)
-  await bootstrap(members)
+  const members = await (await deployment(t, { diskless: 'web-2' }))(NAMES)
+  await lockWithAllVoters(members)
   const [first, diskless] = members as [Cluster, Cluster]
   await until(() => problem(first, 'voters-without-storage'))
   const found = problem(first, 'voters-without-storage')

@@ -1,4 +1,4 @@
-// Checks the guarantee of manual bootstrap with storage on real processes. HEARSAY_SIM_SEEDS selects other seeds.
+// Checks the guarantee of locks with storage on real processes. HEARSAY_SIM_SEEDS selects other seeds.
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -40,28 +40,25 @@ test('the checks find a repeated update, unless a crash came before its flush', 
 })
 
 const why = obstacle()
-if (why !== undefined) console.log(`manual bootstrap under faults is skipped: ${why}`)
+if (why !== undefined) console.log(`locks under faults are skipped: ${why}`)
 const sandboxed = why === undefined ? test.serial : test.serial.skip
 
 const { first, count } = seeds(1)
 for (let seed = first; seed < first + count; seed++)
-  sandboxed(
-    `with storage and one manual bootstrap, locks stay exclusive and resume, seed ${seed}`,
-    async (t) => {
-      t.timeout(900_000)
-      const directory = scratch(t)
-      const program = await install(directory, undefined, path('./quorum/member.ts'))
-      const job: FaultJob = { program, seed, output: join(directory, 'result.json') }
-      t.is(await runInSandbox(path('./quorum/faults-sandboxed.ts'), job), 0)
-      const result = JSON.parse(readFileSync(job.output, 'utf8')) as FaultResult
-      const [leases, updates] = [leasesOf(result).length, durableUpdatesOf(result).length]
-      t.log(`${leases} leases, ${updates} updates`)
-      for (const [fault, seconds] of result.resumed) t.log(`${fault}: all work after ${seconds} s`)
+  sandboxed(`with storage, locks stay exclusive and resume, seed ${seed}`, async (t) => {
+    t.timeout(900_000)
+    const directory = scratch(t)
+    const program = await install(directory, undefined, path('./quorum/member.ts'))
+    const job: FaultJob = { program, seed, output: join(directory, 'result.json') }
+    t.is(await runInSandbox(path('./quorum/faults-sandboxed.ts'), job), 0)
+    const result = JSON.parse(readFileSync(job.output, 'utf8')) as FaultResult
+    const [leases, updates] = [leasesOf(result).length, durableUpdatesOf(result).length]
+    t.log(`${leases} leases, ${updates} updates`)
+    for (const [fault, seconds] of result.resumed) t.log(`${fault}: all work after ${seconds} s`)
 
-      t.deepEqual(violationsOf(result).slice(0, 10), [])
-      t.is(result.failure, undefined)
-      const faults = Object.keys(FAULTS).length
-      t.is(result.resumed.length, faults)
-      t.true(Math.min(leases, updates) >= faults * WORKERS)
-    },
-  )
+    t.deepEqual(violationsOf(result).slice(0, 10), [])
+    t.is(result.failure, undefined)
+    const faults = Object.keys(FAULTS).length
+    t.is(result.resumed.length, faults)
+    t.true(Math.min(leases, updates) >= faults * WORKERS)
+  })

@@ -10,7 +10,6 @@ const {
   HEARSAY_BOOTSTRAP_EXPECT,
   HEARSAY_SEEDS = '',
   HEARSAY_KEYS,
-  HEARSAY_LOCKS_BOOTSTRAP = 'auto',
   HEARSAY_TOKEN,
   HEARSAY_READ_TOKEN,
   METRICS_HOST = '0.0.0.0',
@@ -33,7 +32,6 @@ const cluster = await Cluster.start({
   seeds,
   ...(HEARSAY_BOOTSTRAP_EXPECT && { bootstrapExpect: Number(HEARSAY_BOOTSTRAP_EXPECT) }),
   keys: HEARSAY_KEYS?.split(','),
-  locks: { bootstrap: HEARSAY_LOCKS_BOOTSTRAP },
   tags: ZONE ? { zone: ZONE } : {},
   ...(STORAGE_PATH && { storage: { path: STORAGE_PATH } }),
 })

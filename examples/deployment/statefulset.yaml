@@ -2,7 +2,6 @@
 # kubectl create secret generic hearsay --from-literal=key=$(openssl rand -base64 32) \
 #   --from-literal=token=$(openssl rand -hex 16) --from-literal=read-token=$(openssl rand -hex 16)
 # kubectl apply -f statefulset.yaml
-# Then run `hearsay bootstrap-locks` once in a pod: see "Bootstrap the locks once" in docs/production/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -90,9 +89,6 @@ spec:
               value: '3'
             - name: STORAGE_PATH
               value: /data/hearsay
-            # With the volumes, this rules out two holders of a lock. Locks wait until an operator has bootstrapped them.
-            - name: HEARSAY_LOCKS_BOOTSTRAP
-              value: manual
             - name: HEARSAY_KEYS
               valueFrom:
                 secretKeyRef: { name: hearsay, key: key }

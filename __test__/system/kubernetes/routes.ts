@@ -35,7 +35,6 @@ export function addRoutes(app: App, cluster: Cluster): void {
   route('/write', (key) => cluster.state.setAndSpread(key, 1, { timeoutMs }))
   route('/read', (key) => cluster.state.get(key))
   route('/keys', () => [...cluster.state.entries({ prefix: 'k/' })].map(([key]) => key.slice(2)))
-  route('/bootstrap', () => cluster.bootstrapLocks({ timeoutMs }))
   route('/coordinator', () => cluster.voters().find(({ coordinator }) => coordinator)?.name)
   cluster.lead('leader', (held) => hold('leader', held, Number.POSITIVE_INFINITY))
 }

@@ -97,8 +97,6 @@ async function coordinatorNode({ ready }: Workload): Promise<string> {
 await step('first apply', async (workload) => {
   await workload.apply()
   await workload.settle()
-  // The imitated kubelet cannot serve `kubectl exec`.
-  if (workload === statefulSet) await ask(workload.ready[0]?.ip ?? '', '/bootstrap')
   expectSpread(workload)
 })
 

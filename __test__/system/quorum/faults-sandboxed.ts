@@ -28,13 +28,12 @@ const { program, seed, output } = JSON.parse(process.argv[2] as string) as Fault
 execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', '/run'])
 writeFileSync(FILE, '')
 
-const deployment = new Deployment({ hosts: 3, storage: true, isManual: true }, {}, program)
+const deployment = new Deployment({ hosts: 3, storage: true }, {}, program)
 const stage = new Stage(deployment, FILE, seed)
 const result: FaultResult = { entries: [], unsaved: stage.unsaved, resumed: [] }
 let step = 'the first start'
 try {
   await stage.startHosts(deployment.hosts)
-  await deployment.bootstrapLocks()
   await stage.untilAllWork()
   for (const [name, cause] of stage.shuffled(Object.entries(FAULTS))) {
     step = name

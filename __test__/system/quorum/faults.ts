@@ -120,7 +120,7 @@ export const FAULTS: Record<string, (stage: Stage, hosts: Hosts) => Promise<void
     await stage.deployment.connect(cut)
   },
 
-  // The leader's host sees the exits and continues alone. Automatic bootstrap then starts a second group.
+  // The leader's host sees the exits and continues alone. The other two must start no second group.
   async 'two hosts crash, and restart behind a partition'(stage, [leader, ...others]) {
     await stage.kill(others)
     await stage.wait(6_000, 9_000)

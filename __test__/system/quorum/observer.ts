@@ -189,7 +189,7 @@ async function followRemedy(
     return 'repair'
   }
   const needsGroup = problem.code === 'locks-not-bootstrapped'
-  if (problem.code === 'updates-waiting' || (needsGroup && problem.member !== undefined)) {
+  if (problem.member !== undefined && problem.remedy.includes('hearsay force-leave')) {
     await worker.call('forceLeave', problem.member)
     return 'force-leave'
   }
