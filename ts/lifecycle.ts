@@ -25,19 +25,14 @@ import type { Published } from './members/announcer.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
 import { logEvent } from './members/log-records.js'
+import { isLocalAddress, loopbackRejection } from './members/loopback.js'
 import { PortSharing, warnOfLoneWorker } from './members/port-sharing.js'
 import { READS_STREAMS } from './messages/transport.js'
 import { binding, type NativeCluster } from './native.js'
 import type { Metrics } from './operation/metrics/metrics.js'
 import type { OperatedCluster } from './operation/operated.js'
 import { serveOperators } from './operation/operator/attach.js'
-import {
-  type CheckedOptions,
-  nativeOptions,
-  openAddress,
-  startFailure,
-  UNENCRYPTED_WARNING,
-} from './options/check.js'
+import { type CheckedOptions, nativeOptions, startFailure } from './options/check.js'
 import { warnOfMistakes } from './options/mistakes.js'
 
 /** The default timeout of each phase of `leave` on a LAN. */
@@ -159,7 +154,7 @@ export class Lifecycle implements ComponentHost {
    * Waits until the addon's driver thread has started, and then for the first attempt to join the cluster.
    */
   async start(): Promise<void> {
-    const { signal, seeds, bind, joinTimeoutMs } = this.#options
+    const { signal, seeds, joinTimeoutMs } = this.#options
     const { health, joining, log, waiters } = this.components
     const started = deferred<void>()
     this.#pendingStartStep = started
@@ -174,7 +169,6 @@ export class Lifecycle implements ComponentHost {
       log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
       const joined = deferred<void>()
       this.#pendingStartStep = joined
-      if (openAddress(this.#options, this.native, false)) log.write('warn', { bind }, UNENCRYPTED_WARNING)
       warnOfMistakes(this.#options, log)
       warnOfLoneWorker(this.#options, log, () => this.callOr(0, (native) => native.liveCount()) === 1)
       warnOfReadableStore(this.#options.storage?.path, log)
@@ -365,6 +359,8 @@ export class Lifecycle implements ComponentHost {
       case 'memberDied':
       case 'memberLeft':
         return joining.departed()
+      case 'loopbackRejected':
+        return this.#handleLoopbackRejection(event.remote)
       case 'seedLookupDue':
         return joining.lookUpSoon()
       case 'lockGranted':
@@ -398,6 +394,20 @@ export class Lifecycle implements ComponentHost {
       if (Array.isArray(seeds)) this.#firstJoin ??= this.components.joining.wait()
     }
     this.#pendingStartStep?.resolve()
+  }
+
+  /** Stops a member that other machines cannot reach. It leaves gracefully, because it may have written. */
+  #handleLoopbackRejection(remote: string): void {
+    if (this.#isStopping || this.#stopReason !== undefined) return
+    const isAlone = this.callOr(1, (native) => native.liveCount()) === 1
+    // The peer may not have noticed yet that this machine has a new address.
+    if (!isAlone && isLocalAddress(remote)) return
+    const error = loopbackRejection(remote)
+    const isStarting = this.#pendingStartStep !== undefined
+    this.#stopReason = error
+    if (!isStarting) this.components.announcer.report(error)
+    if (isStarting && isAlone) this.stop(error)
+    else void this.leave(undefined)
   }
 
   /** Whether this member is running and no live member has this address. */
