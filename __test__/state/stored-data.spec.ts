@@ -47,6 +47,14 @@ const formatOf = async (path: string) => (await readFile(join(path, 'hearsay.log
 const nextOrder = (cluster: Cluster) =>
   cluster.state.update('orders', (count) => Number(count) + 1, { timeoutMs: 60_000 })
 
+/** The directories are copies, so locks do not count the one of the last voter. */
+async function giveUpLastVoter(cluster: Cluster): Promise<void> {
+  const names = (code: string) =>
+    cluster.health().problems.flatMap((problem) => (problem.code === code ? [problem.member] : []))
+  await until(() => `${names('no-lock-quorum')}` === 'c' && names('updates-waiting').length === 0)
+  await cluster.forceLeave('c')
+}
+
 async function assertData(t: ExecutionContext, cluster: Cluster, orders: number) {
   t.deepEqual(Object.fromEntries(cluster.state.entries()), {
     config: { limit: 10, text: 'größe' },
@@ -83,6 +91,7 @@ for (const release of Object.keys(RELEASES) as Release[]) {
       a.health().problems.some(({ code, member }) => code === 'updates-waiting' && member === 'c'),
     )
     await using c = await start('c', await copyOf(t, release, 'c'), [a.self.address])
+    await giveUpLastVoter(a)
     t.is(await order, 8)
     await assertData(t, c, 8)
   })
@@ -90,6 +99,7 @@ for (const release of Object.keys(RELEASES) as Release[]) {
   test(`directories of the previous release under one path are merged (${release})`, async (t) => {
     await using member = await start('a', await copyOf(t, release, 'a', 'b', 'c'))
     await assertData(t, member, 7)
+    await giveUpLastVoter(member)
     t.is(await nextOrder(member), 8)
   })
 
