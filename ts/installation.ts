@@ -34,7 +34,9 @@ export const runningFile = (): string => (typeof __filename === 'undefined' ? im
 
 /** The files from which packages are resolved: the bundle, the main script, and the working directory. */
 const origins = (): string[] =>
-  [runningFile(), process.argv[1], join(process.cwd(), 'bundle.js')].filter((file) => file !== undefined)
+  [runningFile(), process.argv[1], attempt(() => join(process.cwd(), 'bundle.js'))].filter(
+    (file) => file !== undefined,
+  )
 
 const namesIn = (directory: string): string[] => attempt(() => readdirSync(directory)) ?? []
 

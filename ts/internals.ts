@@ -37,6 +37,8 @@ export interface ClusterInternals {
   locks?: Locks
   /** Whether this member's replica has a claim of the key in the namespace `space`. */
   isClaimed?: (space: string, key: string) => boolean
+  /** Bootstraps the voters that claims need, in the background. `health()` reports a failure. */
+  prepareClaims?: () => void
   router?: MessageRouter
   slowCalls?: SlowCalls
   keyring?: Keyring
@@ -134,8 +136,8 @@ export interface WriteBuffer {
   dropCache(): void
 }
 
-/** Returns the current problem of an integration, if it has one. */
-export type HealthProbe = () => Pick<Finding, 'code' | 'detail' | 'facts'> | undefined
+/** Returns the current problem of an integration, if it has one. It is a warning unless `own` is set. */
+export type HealthProbe = () => (Pick<Finding, 'code' | 'detail' | 'facts'> & { own?: boolean }) | undefined
 
 const internalsByCluster = perProcess('cluster internals', () => new WeakMap<object, ClusterInternals>())
 

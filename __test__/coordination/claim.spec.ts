@@ -49,7 +49,7 @@ test.serial(
   },
 )
 
-test('each side of a partition grants a claim once, unless it has fewer than minMembers', async (t) => {
+test('with minMembers, each side of a partition that has as many members grants a claim once', async (t) => {
   await using tc = await createSteadyCluster(5, DEFAULT_DETECTION)
   const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   tc.partition([0, 1], [2, 3, 4])
@@ -58,7 +58,7 @@ test('each side of a partition grants a claim once, unless it has fewer than min
   const [few, many] = await Promise.all(sides.map((side) => claimAll(side, jobs('most', 20), most)))
   t.true(few?.every((got) => got.length === 0))
   t.true(many?.every((got) => got.length === 1))
-  const both = await Promise.all(sides.map((side) => claimAll(side, jobs('both', 20))))
+  const both = await Promise.all(sides.map((side) => claimAll(side, jobs('both', 20), { minMembers: 1 })))
   t.true(both.flat().every((got) => got.length === 1))
   tc.heal()
   await tc.converged({ timeoutMs: 60_000 })

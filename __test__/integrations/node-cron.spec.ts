@@ -4,6 +4,7 @@ import test from 'ava'
 import type { Cluster, ShutdownOptions } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
 import { internalsOf } from '../../ts/internals.js'
+import { child } from '../support/child.js'
 import { gate } from '../support/gate.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { slowClock } from '../support/slow-clock.js'
@@ -263,4 +264,28 @@ test('a shutdown warns of a job that outlasts timeoutMs, and leaves', async (t) 
   )
   t.false(a.health().live)
   await t.notThrowsAsync(coordinator.onComplete(runOf('backup')))
+})
+
+test('a coordinator bootstraps the voters before its first run, unless it has minMembers', async (t) => {
+  await using tc = await createSteadyCluster(1)
+  const [a] = tc.running as [Cluster]
+  t.true(await runCoordinator(a, { minMembers: 1 }).shouldRun(runOf('backup'), 0))
+  t.deepEqual(a.voters(), [])
+  runCoordinator(a)
+  await until(() => a.voters().length === 1)
+})
+
+const unlessWindows = process.platform === 'win32' ? test.skip : test
+unlessWindows('a coordinator works in a working directory that was removed', async (t) => {
+  const { code, stdout, stderr } = await child(`
+    import { mkdtempSync, rmdirSync } from 'node:fs'
+    import { tmpdir } from 'node:os'
+    import { runCoordinator } from './ts/integrations/node-cron.ts'
+    const directory = mkdtempSync(tmpdir() + '/hearsay-removed-')
+    process.chdir(directory)
+    rmdirSync(directory)
+    const cluster = await Cluster.start()
+    console.log(await runCoordinator(cluster).shouldRun('backup:2030-01-31T03:00:00.000Z', 0))
+    await cluster.leave()`)
+  t.deepEqual([code, stdout], [0, 'true\n'], stderr)
 })

@@ -62,7 +62,7 @@ test('errors show the keys of a namespace without its prefix', async (t) => {
     doubt: () => {},
     read: () => undefined,
     write: () => {},
-    replicated: async () => {},
+    replicated: async () => true,
   }
   const call = { ttlMs: 1_000, minMembers: 1, timeoutMs: 100, signal: undefined }
   await t.throwsAsync(new Claims(undecided).claim('library\0job', call), {

@@ -1,9 +1,14 @@
 import test from 'ava'
 import { seeds } from '../support/seeded.js'
+import { LockModel } from './claim-lock-model.js'
 import { type Faults, history, KEYS, Member, meeting, World } from './claim-model.js'
 import { NETWORKS, Regions } from './regions.js'
 
 const { first: FROM, count: SEEDS } = seeds(12)
+
+const all = (): boolean => true
+/** The others claim as members of release 0.1 do: with the vote alone, like `minMembers: 1`. */
+const half = ({ order }: Member): boolean => order % 2 === 0
 
 const HISTORIES: [string, Faults][] = [
   ['members join, leave, crash and start again', { joins: true }],
@@ -12,6 +17,13 @@ const HISTORIES: [string, Faults][] = [
   ['members join, leave and crash, and event loops are blocked', { joins: true, blocks: true }],
   ['members join, leave, crash and stand still', { joins: true, pauses: true }],
   ['most must agree and members stand still or are cut off', { pauses: true, cuts: true, minMembers: 3 }],
+  ['claims need the quorum and the network splits', { splits: true, needsQuorum: all }],
+  [
+    'claims need the quorum and members stand still, are blocked or are split',
+    { splits: true, pauses: true, blocks: true, needsQuorum: all },
+  ],
+  ['claims need the quorum and members join, leave and crash', { joins: true, needsQuorum: all }],
+  ['half of the members need the quorum and members are replaced', { joins: true, needsQuorum: half }],
 ]
 for (const [where, regionsOf] of NETWORKS) {
   for (const [what, faults] of HISTORIES) {
@@ -22,7 +34,8 @@ for (const [where, regionsOf] of NETWORKS) {
         const world = await history(seed, faults, regionsOf(seed))
         t.deepEqual(world.failed, [], `seed ${seed}`)
         // Members can fail one after another, and excluding each takes nine more round trips than on a LAN.
-        const limitMs = 25_000 + 30 * world.regions.farthestMs
+        // A claim that needs the quorum also waits until a split heals, or the holder of its lock resumes.
+        const limitMs = 25_000 + 30 * world.regions.farthestMs + (faults.splits ? 30_000 : 0)
         t.true(world.longest < limitMs, `seed ${seed}: a claim took ${world.longest} ms`)
         for (const key of KEYS) {
           const trues = world.trues.get(key) ?? []
@@ -44,6 +57,29 @@ for (const [where, regionsOf] of NETWORKS) {
     }
   })
 }
+
+/** Counts the keys with several winners in the histories of twelve seeds. */
+async function repeatedKeys(faults: Faults): Promise<number> {
+  let repeated = 0
+  for (let seed = 1; seed <= 12; seed++) {
+    const { trues } = await history(seed, faults)
+    repeated += [...trues.values()].filter((winners) => winners.length > 1).length
+  }
+  return repeated
+}
+
+test('without the quorum, splits grant keys twice', async (t) => {
+  t.timeout(120_000)
+  t.true((await repeatedKeys({ splits: true })) > 0)
+})
+
+test.serial('under the lock alone, without the voters, splits grant keys twice', async (t) => {
+  t.timeout(120_000)
+  const { votersSeenBy } = LockModel.prototype
+  t.teardown(() => Object.assign(LockModel.prototype, { votersSeenBy }))
+  LockModel.prototype.votersSeenBy = ({ name }) => [{ name, status: 'alive', coordinator: true }]
+  t.true((await repeatedKeys({ splits: true, needsQuorum: all })) > 0)
+})
 
 /** Returns a world of members that have met, and whose reports are prompt. */
 function settled(seed: number, count: number): World {
@@ -67,6 +103,42 @@ test('new claims do not wait for a member that has been blocked for 2 s', async 
       t.true(world.longest < 600, `${count} members: a claim took ${world.longest} ms`)
     }
   }
+})
+
+test('a claim that needs the quorum does not wait for blocked voters', async (t) => {
+  for (const [count, blocked] of [
+    [2, [0]],
+    [2, [1]],
+    [3, [0]],
+    [3, [0, 1]],
+  ] as const) {
+    const world = settled(count, count)
+    world.needsQuorum = all
+    world.at(1_000, () => world.claim(world.members[0] as Member, 'first'))
+    for (const index of blocked) world.at(5_000, () => world.block(world.members[index], 20_000))
+    world.at(7_000, () => {
+      for (const member of world.members) world.claim(member, 'job')
+    })
+    await world.run(15_000)
+    t.is(world.trues.get('job')?.length, 1, `${blocked} of ${count}`)
+  }
+})
+
+test('a report of a blocked coordinator gives the other side of a split no quorum', async (t) => {
+  const world = settled(1, 2)
+  const [coordinator, other] = world.members as [Member, Member]
+  world.needsQuorum = all
+  world.at(1_000, () => world.claim(coordinator, 'first'))
+  world.at(5_000, () => world.block(coordinator, 4_000))
+  world.at(8_000, () => world.claim(other, 'job'))
+  const { write } = other
+  other.write = (...entry) => {
+    world.split([other], 20_000)
+    write(...entry)
+  }
+  world.at(10_000, () => world.claim(coordinator, 'job'))
+  await world.run()
+  t.deepEqual(world.trues.get('job'), [coordinator.name])
 })
 
 test('claims are decided while every member is blocked nearly all the time', async (t) => {

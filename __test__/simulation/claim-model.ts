@@ -1,16 +1,12 @@
 import { Fallbacks } from '../../ts/common/fallbacks.js'
 import type { RoundTrips } from '../../ts/common/round-trips.js'
-import {
-  type ClaimCall,
-  type ClaimRequest,
-  Claims,
-  type ClaimsHost,
-  type Verdict,
-} from '../../ts/coordination/claim.js'
+import { type ClaimCall, type ClaimRequest, Claims, type Verdict } from '../../ts/coordination/claim.js'
+import { QuorumClaim, type QuorumHost } from '../../ts/coordination/claim-quorum.js'
 import { ClaimVoters } from '../../ts/coordination/claim-voters.js'
 import { PeerView } from '../../ts/members/peer-view.js'
 import { Scheduler } from '../support/scheduler.js'
 import { BlockReports } from './block-reports.js'
+import { LockModel } from './claim-lock-model.js'
 import { Regions } from './regions.js'
 
 /** Longest time for which a member waits to meet its seeds (C0). */
@@ -32,7 +28,7 @@ interface Entry {
   until: number
 }
 
-export class Member implements ClaimsHost {
+export class Member implements QuorumHost {
   readonly claims = new Claims(this)
   readonly fallbacks = new Fallbacks()
   readonly limitReached = (): void => {}
@@ -174,11 +170,16 @@ export class Member implements ClaimsHost {
   silent = (): number => this.#peers.probes.size + this.#peers.reports().size
   doubt = (name: string): void => this.#peers.probe(name)
   ping = (): void => this.turn(() => this.#peers.handlePing())
-  replicated = async (key: string, timeoutMs: number): Promise<void> => {
+  replicated = async (key: string, timeoutMs: number): Promise<boolean> => {
     const until = this.world.time + timeoutMs
     while (this.world.time < until && [...this.view].some((other) => other.read(key) === undefined))
       await this.wait(10)
+    return this.world.time < until
   }
+  lock: QuorumHost['lock'] = (key, wait) => this.world.locks.acquire(this, key, wait)
+  lockVoters: QuorumHost['lockVoters'] = () => this.world.locks.votersSeenBy(this)
+  lockDelayed = (): void => {}
+  isReportedBlocked = (name: string): boolean => this.#peers.reports().has(name)
   read = (key: string): string | undefined => {
     const entry = this.state.get(key)
     return entry === undefined || entry.until <= this.world.time ? undefined : entry.id
@@ -262,6 +263,9 @@ export class Member implements ClaimsHost {
  */
 export class World extends Scheduler {
   readonly members: Member[] = []
+  readonly locks = new LockModel(this)
+  /** Whether a member's claims need the quorum. Otherwise they have `minMembers`, 1 unless a call sets it. */
+  needsQuorum: (member: Member) => boolean = () => false
   readonly trues = new Map<string, string[]>()
   readonly falses = new Map<string, number>()
   readonly failed: unknown[] = []
@@ -380,11 +384,19 @@ export class World extends Scheduler {
     })
   }
 
-  /** One member is cut off. After 4 to 6 s it and the others take each other for dead, until the cut ends. */
-  cutOff(member: Member | undefined, ms: number): void {
+  /** Splits some members from the rest. */
+  split(side: readonly Member[], ms: number): void {
+    for (const member of side) this.cutOff(member, ms, side)
+  }
+
+  /**
+   * A member is cut off from all but its `side`. After 4 to 6 s it and the others take each other for dead,
+   * until the cut ends.
+   */
+  cutOff(member: Member | undefined, ms: number, side: readonly Member[] = []): void {
     if (member === undefined || !member.isRunning || member.isCutOff) return
     member.isCutOff = true
-    const others = this.running.filter((other) => other !== member)
+    const others = this.running.filter((other) => other !== member && !side.includes(other))
     for (const other of others) {
       for (const [from, to] of [
         [member, other],
@@ -426,7 +438,10 @@ export class World extends Scheduler {
       member.claimed.delete(claimed)
       this.longest = Math.max(this.longest, this.time - member.stoodFor - began)
     }
-    member.claims.claim(key, call).then(
+    const decided = this.needsQuorum(member)
+      ? new QuorumClaim(member, member.claims, key, call).decide()
+      : member.claims.claim(key, call)
+    decided.then(
       (is) => {
         ended()
         if (is) this.trues.set(key, [...(this.trues.get(key) ?? []), member.name])
@@ -450,7 +465,11 @@ export interface Faults {
   blocks?: boolean
   /** One member is cut off. */
   cuts?: boolean
+  /** The network splits into two sides of any size. */
+  splits?: boolean
   minMembers?: number
+  /** Which members' claims need the quorum. By default, none. */
+  needsQuorum?: (member: Member) => boolean
 }
 
 /**
@@ -459,12 +478,13 @@ export interface Faults {
  */
 export async function history(
   seed: number,
-  { joins, pauses, blocks, cuts, minMembers = 1 }: Faults,
+  { joins, pauses, blocks, cuts, splits, minMembers = 1, needsQuorum }: Faults,
   regions = new Regions(),
 ): Promise<World> {
   const world = new World(seed)
   world.regions = regions
-  const first = joins ? 2 + Math.floor(world.upTo(5)) : 5
+  if (needsQuorum) world.needsQuorum = needsQuorum
+  const first = joins || splits ? 2 + Math.floor(world.upTo(splits ? 7 : 5)) : 5
   const pick = (): Member | undefined => world.running[Math.floor(world.upTo(world.running.length))]
   for (let n = 0; n < first; n++) world.at(world.upTo(100), () => world.start())
   const faults: (() => void)[] = []
@@ -496,6 +516,12 @@ export async function history(
   if (cuts) {
     faults.push(() => {
       if (!world.members.some((member) => member.isCutOff)) world.cutOff(pick(), 1_000 + world.upTo(12_000))
+    })
+  }
+  if (splits) {
+    faults.push(() => {
+      const side = world.running.filter(() => world.upTo(2) < 1)
+      if (!world.members.some((member) => member.isCutOff)) world.split(side, 1_000 + world.upTo(20_000))
     })
   }
   const claimAll = (key: string, within: number): void => {

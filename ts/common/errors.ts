@@ -65,7 +65,7 @@ const CODES = [
  * | `ERR_HEARSAY_NO_ANSWER` | A member has no responder for a request, or did not answer a query in time. |
  * | `ERR_HEARSAY_RESPONDER` | The responder threw. `cause` has the `name`, `code` and `message` of its error. |
  * | `ERR_HEARSAY_TIMEOUT` | The call did not finish within its timeout. |
- * | `ERR_HEARSAY_NO_QUORUM` | A lock or update timed out without a quorum. The message names the missing voters. |
+ * | `ERR_HEARSAY_NO_QUORUM` | A lock, claim or update timed out without a quorum. The message names the missing voters. |
  * | `ERR_HEARSAY_LOCK_LOST` | A lock was lost while its function ran, or before a fenced write. Also the abort reason of its `signal`. |
  * | `ERR_HEARSAY_STOPPED` | The member has left or stopped. |
  * | `ERR_HEARSAY_TIME` | A timestamp passed to a `PhiAccrualDetector` is not finite or goes backwards. |

@@ -3,6 +3,9 @@
 /** Internal namespace prefix of the locks that `state.update` takes. The state key follows. */
 export const UPDATE_SPACE = '\0update'
 
+/** Internal namespace prefix of the locks under which claims are decided. */
+export const CLAIM_SPACE = 'hearsay/claims'
+
 /** Prefixes the length of the namespace, so that lock names of different namespaces cannot collide. */
 export const fullLockName = (space: string, key: string): string => `${space.length}\0${space}${key}`
 

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
-import { HearsayError } from './errors.js'
+import { attempt, HearsayError } from './errors.js'
 
 /** A range of supported versions: `from` inclusive, `below` exclusive. */
 export type VersionRange = readonly [from: string, below: string]
@@ -107,9 +107,10 @@ export function checkVersion(library: keyof typeof CHECKED): void {
   if (checkedLibraries.has(library)) return
   const { entry, versions } = HOSTS[library]
   // The application and hearsay may resolve different copies of the library. One supported copy is enough.
-  const origins = [import.meta.url, join(process.cwd(), 'package.json')]
+  // `process.cwd()` throws if a deployment has removed the working directory.
+  const origins = [import.meta.url, attempt(() => join(process.cwd(), 'package.json'))]
   const found = origins
-    .map((file) => installedVersion(file, library))
+    .map((file) => (file === undefined ? undefined : installedVersion(file, library)))
     .filter((version) => version !== undefined)
   const warning = checkVersionRange(entry, library, versions, found)
   checkedLibraries.add(library)

@@ -15,10 +15,13 @@ import type { NativeCluster } from '../native.js'
 import type { State } from '../state/state.js'
 import { type ClaimRequest, Claims, type ClaimsHost, type Verdict } from './claim.js'
 import { ClaimBatcher } from './claim-batch.js'
+import { ClaimLocks } from './claim-locks.js'
+import { QuorumClaim, type QuorumHost } from './claim-quorum.js'
 import { CLAIM_TOPIC, ClaimRoutes } from './claim-routes.js'
 import { ClaimVoters } from './claim-voters.js'
-import { checkKey } from './lock.js'
+import { checkKey, type Locks } from './lock.js'
 import type { ClusterRing } from './ring.js'
+import { listVoters } from './voters.js'
 
 const claimOptions = object({
   ttlMs: integer(1, TTL_MAX_MS),
@@ -41,8 +44,9 @@ export interface ClaimOptions extends WaitOptions {
   /** How long further claims of the key fail, in milliseconds: 1 to 31,536,000,000,000. Default 3,600,000. */
   ttlMs?: number | undefined
   /**
-   * How many members, including this one, must be reachable and know of the claim; otherwise it resolves to
-   * `false`. Default 1.
+   * Replaces the quorum: how many members, including this one, must be reachable and know of the claim;
+   * otherwise it resolves to `false`. Each side of a partition with that many members can grant the key.
+   * Default: the claim needs the quorum of the locks.
    */
   minMembers?: number | undefined
   /** Timeout in milliseconds. Default 30,000. */
@@ -52,6 +56,9 @@ export interface ClaimOptions extends WaitOptions {
 /** The parts of a cluster that claims need. */
 export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fallbacks' | 'limitReached'> {
   view: PeerView
+  locks: Locks
+  /** Called when `jobs-stopped` begins or is resolved. */
+  healthChanged(): void
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   /** Creates a consistent-hash ring of all live members. */
@@ -66,7 +73,10 @@ export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fa
 export class Claiming {
   /** @internal Carries the requests about claims, and the probes of {@link PeerView}. */
   readonly routes: ClaimRoutes
+  /** @internal The locks of the claims that need a quorum. */
+  readonly locks: ClaimLocks
   readonly #parts: ClaimParts
+  readonly #host: QuorumHost
   readonly #inbound: Inbound
   readonly #batcher: ClaimBatcher
   readonly #claims: Claims
@@ -86,7 +96,15 @@ export class Claiming {
     this.#batcher = new ClaimBatcher((member, request, timeoutMs) =>
       this.routes.request(member, request, listOf(isVerdict), { timeoutMs }),
     )
-    this.#claims = new Claims(createClaimsHost(parts, this.#inbound, this.routes, this.#batcher))
+    this.locks = new ClaimLocks(parts.locks, parts.name, parts.healthChanged)
+    this.#host = {
+      ...createClaimsHost(parts, this.#inbound, this.routes, this.#batcher),
+      lock: (key, wait) => this.locks.acquire(key, wait),
+      lockDelayed: () => this.locks.check(),
+      lockVoters: () => callAddon(parts.native(), listVoters),
+      isReportedBlocked: (member) => parts.view.reports().has(member),
+    }
+    this.#claims = new Claims(this.#host)
   }
 
   /** Answers the requests of other members about claims. */
@@ -117,15 +135,17 @@ export class Claiming {
   /** See `Cluster.claim`; `space` is the name of a namespace, or empty. */
   async claim(space: string, key: string, options?: ClaimOptions): Promise<boolean> {
     const checked = claimOptions(options ?? {}, 'claim')
-    const { ttlMs = DEFAULT_TTL_MS, minMembers = 1, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checked
+    const { ttlMs = DEFAULT_TTL_MS, minMembers, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checked
     checkKey(key, 'claim')
     throwIfAborted(signal)
     beginWait()
     try {
       const began = performance.now()
       await this.#parts.ready(timeoutMs, signal)
-      const left = Math.max(1, timeoutMs - (performance.now() - began))
-      return await this.#claims.claim(`${space}\0${key}`, { ttlMs, minMembers, timeoutMs: left, signal })
+      const fullKey = `${space}\0${key}`
+      const call = { ttlMs, timeoutMs: Math.max(1, timeoutMs - (performance.now() - began)), signal }
+      if (minMembers !== undefined) return await this.#claims.claim(fullKey, { ...call, minMembers })
+      return await new QuorumClaim(this.#host, this.#claims, fullKey, call).decide()
     } finally {
       endWait()
     }
@@ -207,9 +227,11 @@ function createClaimsHost(
       if (isBackup) withoutQuotas(parts.native(), write)
       else write()
     },
-    async replicated(key, timeoutMs) {
-      await namespace.state.spread(key, { timeoutMs }).catch(() => {})
-    },
+    replicated: (key, timeoutMs) =>
+      namespace.state.spread(key, { timeoutMs }).then(
+        () => true,
+        () => false,
+      ),
   }
 }
 

@@ -24,7 +24,7 @@ const CONFLICT_BACKOFF_MS = 5
 /** How often a newly started member checks whether it has met the rest of the cluster. */
 const JOIN_POLL_INTERVAL_MS = 50
 /** Timeout of one request, after which the claim is retried. */
-const REQUEST_TIMEOUT_MS = 20_000
+export const REQUEST_TIMEOUT_MS = 20_000
 /**
  * Limit of the backoff with which the owner of a key waits for a competing claim to be decided. The delay
  * doubles from `CONFLICT_BACKOFF_MS`, and the owner gives up once it exceeds this.
@@ -63,6 +63,7 @@ const VOTES_MAX = 65_536
  *
  * - `claim` and `release`: from the claiming member to the key's owner.
  * - `agree`, `grant` and `forget`: from the owner to the other deciding members.
+ * - `grant` without `ifAgreed`: from the claiming member to the voters of the locks, or from a leaving member.
  * - `wants`: from a deciding member to the claiming one, to check that it still wants the key.
  * - `keep`: from the claiming member, once it has the key, to have the claim backed up.
  */
@@ -80,6 +81,9 @@ export type ClaimRequest =
     }
   | { ask: 'keep'; key: string; id: string; ttlMs: number }
   | { ask: 'release' | 'forget' | 'wants'; key: string; id: string }
+
+/** A request to reserve a key for an attempt. */
+export type Grant = Extract<ClaimRequest, { ask: 'grant' }>
 
 /**
  * The answer to a claim request. `yes`: granted. `no`: another claim has the key. `later`: no agreement yet,
@@ -146,8 +150,8 @@ export interface ClaimsHost {
    * (`isBackup`) is exempt from quotas.
    */
   write(key: string, id: string, ttlMs: number, isBackup?: boolean): void
-  /** Resolves when all live members have a claim in their state, or after `timeoutMs`. Never rejects. */
-  replicated(key: string, timeoutMs: number): Promise<void>
+  /** Resolves with true when all live members have a claim in their state, or with false after `timeoutMs`. */
+  replicated(key: string, timeoutMs: number): Promise<boolean>
 }
 
 /** Parses the id of an attempt, which has the form `MEMBER CALL/ATTEMPT`. */
@@ -164,10 +168,16 @@ function isSupersededBy(id: string, other: string): boolean {
   return a.call === b.call && a.attempt < b.attempt
 }
 
-function timeoutError(key: string): HearsayError {
-  // Strip the namespace prefix, which ends with U+0000.
-  const shortKey = key.slice(key.indexOf('\0') + 1)
-  return new HearsayError('ERR_HEARSAY_TIMEOUT', `the claim of '${shortKey}' was not decided in time`)
+/** Splits the key of a claim into its namespace, which ends with U+0000, and the caller's key. */
+export function splitClaimKey(fullKey: string): { space: string; key: string } {
+  const end = fullKey.indexOf('\0')
+  return { space: fullKey.slice(0, end), key: fullKey.slice(end + 1) }
+}
+
+/** The error of a claim that has timed out. */
+export function undecidedError(fullKey: string, cause?: string): HearsayError {
+  const text = `the claim of '${splitClaimKey(fullKey).key}' was not decided in time`
+  return new HearsayError('ERR_HEARSAY_TIMEOUT', cause === undefined ? text : `${text}: ${cause}`)
 }
 
 /** This member's vote for a claim that is not in the shared state yet. */
@@ -235,8 +245,15 @@ export class Claims {
     this.#host = host
   }
 
-  /** Resolves with true if this call has won the key; see `Cluster.claim`. */
-  async claim(key: string, { ttlMs, minMembers, timeoutMs, signal }: ClaimCall): Promise<boolean> {
+  /**
+   * Resolves with true if this call has won the key; see `Cluster.claim`. If given, `confirm` has the last
+   * word on an attempt that has won the vote.
+   */
+  async claim(
+    key: string,
+    { ttlMs, minMembers, timeoutMs, signal }: ClaimCall,
+    confirm?: (grant: Grant) => Promise<Verdict>,
+  ): Promise<boolean> {
     if (this.#hasLeft) throw stoppedError()
     const host = this.#host
     const deadline = host.now() + timeoutMs
@@ -254,16 +271,8 @@ export class Claims {
     }
     this.#pending.set(call, pending)
     try {
-      // Members that start together can briefly form separate clusters, each with its own owners. Wait until
-      // they have merged.
-      while (!host.hasMet()) {
-        if (host.read(key) !== undefined) return false
-        if (host.now() >= deadline) throw timeoutError(key)
-        await untilAborted(
-          host.wait(Math.min(JOIN_POLL_INTERVAL_MS, deadline - host.now())),
-          controller.signal,
-        )
-      }
+      if (!host.hasMet()) await this.waitUntilMet(key, deadline, controller.signal)
+      if (host.read(key) !== undefined) return false
       await this.#acquirePermit(key, Math.max(0, deadline - host.now()), controller.signal)
       pending.hasBegun = true
       const backoff = new Backoff(RETRY_DELAY_MS, RETRY_DELAY_MAX_MS)
@@ -275,7 +284,7 @@ export class Claims {
         if ((held !== undefined && parseAttemptId(held).call !== call) || host.size() < minMembers)
           return false
         const remainingMs = Math.ceil(deadline - host.now())
-        if (remainingMs <= 0) throw timeoutError(key)
+        if (remainingMs <= 0) throw undecidedError(key)
         const sentAt = host.now()
         pending.id = `${call}/${attempt}`
         pending.owner = host.owners(key, 1)[0]
@@ -284,7 +293,11 @@ export class Claims {
           members: minMembers,
           withinMs: Math.min(remainingMs, REQUEST_TIMEOUT_MS),
         }
-        const verdict = await untilAborted(this.#sendAttempt(pending, wanted, signal), controller.signal)
+        let verdict = await untilAborted(this.#sendAttempt(pending, wanted, signal), controller.signal)
+        if (verdict === 'yes' && confirm !== undefined) {
+          const grant = { ask: 'grant', key, id: pending.id, ttlMs: holdMs } as const
+          verdict = await untilAborted(confirm(grant), controller.signal)
+        }
         throwIfAborted(controller.signal)
         if (typeof verdict === 'object') {
           throw fromNative(Object.assign(new Error(verdict.message), { code: verdict.code }))
@@ -314,6 +327,19 @@ export class Claims {
   }
 
   /**
+   * Waits until this member has met the rest of the cluster, or knows a claim of the key. Members that start
+   * together can briefly form separate clusters, each with its own owners.
+   */
+  async waitUntilMet(key: string, deadline: number, signal: AbortSignal | undefined): Promise<void> {
+    const host = this.#host
+    while (!host.hasMet() && host.read(key) === undefined) {
+      if (this.#hasLeft) throw stoppedError()
+      if (host.now() >= deadline) throw undecidedError(key)
+      await untilAborted(host.wait(Math.min(JOIN_POLL_INTERVAL_MS, deadline - host.now())), signal)
+    }
+  }
+
+  /**
    * Waits until fewer than `CONCURRENT_CLAIMS_MAX` claims are in progress. The caller must release
    * `#semaphore`.
    */
@@ -321,7 +347,7 @@ export class Claims {
     const acquired = this.#semaphore.acquire()
     if (acquired === true) return
     const late = deferred<never>()
-    const cancel = this.#host.later(timeoutMs, () => late.reject(timeoutError(key)))
+    const cancel = this.#host.later(timeoutMs, () => late.reject(undecidedError(key)))
     try {
       await untilAborted(Promise.race([acquired, late.promise]), signal)
     } catch (error) {
@@ -368,10 +394,11 @@ export class Claims {
         }
         return 'later'
       }
-      case 'grant':
-        // Without `ifAgreed`, the grant comes from a leaving member, and this member may not have voted yet.
-        if (request.ifAgreed !== true) this.#castVote(request.key, request.id)
-        return this.#commitVote(request.key, request.id, request.ttlMs, request)
+      case 'grant': {
+        // Without `ifAgreed`, this member may not have voted yet.
+        const vote = request.ifAgreed === true ? 'yes' : this.#castVote(request.key, request.id)
+        return vote === 'yes' ? this.#commitVote(request.key, request.id, request.ttlMs, request) : vote
+      }
       case 'release':
         this.#withdrawVotes(request.key, request.id, this.#votersOf(request.key, RING_VOTER_COUNT))
         return 'yes'

@@ -14,7 +14,7 @@ import {
   stoppedError,
   throwIfAborted,
 } from '../common/errors.js'
-import { fullLockName, UPDATE_SPACE } from '../common/lock-names.js'
+import { CLAIM_SPACE, fullLockName, UPDATE_SPACE } from '../common/lock-names.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import { refreshingSignal } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
@@ -160,9 +160,9 @@ class Lease implements Held {
     return isLease && lock.#locks === locks ? lock.#request : undefined
   }
 
-  /** Whether this is a lock of `state.update`. */
+  /** Whether this is a lock of `state.update` or `claim`. */
   get isInternal(): boolean {
-    return this.#space.startsWith(UPDATE_SPACE)
+    return this.#space.startsWith(UPDATE_SPACE) || this.#space.startsWith(CLAIM_SPACE)
   }
 
   get valid(): boolean {
@@ -208,7 +208,7 @@ class Lease implements Held {
   }
 
   #reportLoss(): void {
-    // `state.update` reports the loss of its lock to its caller.
+    // `state.update` reports the loss of its lock to its caller, and `claim` retries.
     if (!this.isInternal) this.#locks.observer?.lost(this.description)
   }
 

@@ -47,6 +47,7 @@ export type ProblemCode =
   | 'quota-reached'
   | 'limiter-full'
   | 'counters-stalled'
+  | 'jobs-stopped'
   | 'members-full'
   | 'no-lock-quorum'
   | 'quorum-at-risk'

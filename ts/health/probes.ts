@@ -10,5 +10,5 @@ export function addProbe(cluster: object, probe: HealthProbe): void {
 /** Runs the health checks that features and integrations have added, and returns their warnings. */
 export function probeFindings(cluster: object): Finding[] {
   const found = internalsOf(cluster).healthProbes.flatMap((probe) => probe() ?? [])
-  return found.map((finding) => ({ ...finding, own: false, member: '', address: '' }))
+  return found.map((finding) => ({ own: false, ...finding, member: '', address: '' }))
 }

@@ -277,6 +277,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `${facts.unwritten === 0 ? 'old entries cannot be compacted' : `additions to ${facts.unwritten} keys are only in memory`} in the counters ${detail}`,
     'Remove the cause that the message names. hearsay retries by itself; a crash before then loses the additions that are only in memory.',
   ],
+  'jobs-stopped': ({ detail }) => [
+    `this member runs no cron jobs and wins no claims, because it gets no lock: ${detail}`,
+    'Bring the missing members back, or correct `seeds`. Without the command line, call `cluster.recoverQuorum()` and confirm its plan; `cluster.forceLeave()` and `cluster.bootstrapLocks()` replace the other commands. To run jobs without a quorum, possibly twice, pass `minMembers: 1` to `runCoordinator` or `claim`.',
+  ],
   'quota-reached': (found) => [
     `a quota rejects writes: ${describeUsage(found)}`,
     `${quotaRemedy(found)} Other namespaces and the state of the application are not affected.`,

@@ -50,13 +50,16 @@ export interface RunCoordinator {
 
 /** Options of {@link runCoordinator}. */
 export interface RunCoordinatorOptions {
-  /** How many members, including this one, must be reachable for a task to run. Default 1. */
+  /**
+   * Replaces the quorum: how many members, including this one, must be reachable for a task to run. Each side
+   * of a partition with that many members runs it. Default: tasks need the quorum of the locks.
+   */
   minMembers?: number | undefined
   /** How long a run waits for the decision before it is skipped, in milliseconds. Default 30,000. */
   timeoutMs?: number | undefined
   /**
-   * Skips a run while the previous one is still running on any server. This needs a quorum, as locks do.
-   * Default `false`.
+   * Skips a run while the previous one is still running on any server. This needs the quorum even with
+   * `minMembers`. Default `false`.
    */
   noOverlap?: boolean | undefined
 }
@@ -64,7 +67,7 @@ export interface RunCoordinatorOptions {
 /**
  * Creates a node-cron coordinator that starts each run of a distributed task on at most one server.
  *
- * During a network partition each side runs the task, unless `minMembers` is a majority.
+ * Only servers that reach a quorum run tasks; the others report `jobs-stopped` in `cluster.health()`.
  * `cluster.shutdown` leaves new runs to other servers, and waits for the running ones.
  *
  * @throws `ERR_HEARSAY_OPTION`.
@@ -84,7 +87,7 @@ export function runCoordinator<S extends SchemaShape>(
   checkVersion('node-cron')
   const checked = {
     ...knownOptions(options, ['minMembers', 'timeoutMs', 'noOverlap']),
-    minMembers: Math.ceil(hostNumber(options.minMembers ?? 1, 'minMembers', { min: 1, max: 65_535 })),
+    minMembers: optionalMinMembers(options.minMembers),
     timeoutMs: optionalTimeoutMs(options.timeoutMs, 'timeoutMs'),
   }
   const coordinator = new FirstUse(cluster, (started: Cluster<S>) => createCoordinator(started, checked))
@@ -92,6 +95,11 @@ export function runCoordinator<S extends SchemaShape>(
     shouldRun: (key, ttlMs) => coordinator.use(({ shouldRun }) => shouldRun(key, ttlMs)),
     onComplete: async (key) => coordinator.opened?.onComplete(key),
   }
+}
+
+function optionalMinMembers(value: number | null | undefined): number | undefined {
+  if (value === undefined || value === null) return undefined
+  return Math.ceil(hostNumber(value, 'minMembers', { min: 1, max: 65_535 }))
 }
 
 async function pollUntil(isDone: () => boolean, timeoutMs: number): Promise<void> {
@@ -110,6 +118,9 @@ function createCoordinator<S extends SchemaShape>(
   const running = new BoundedMap<string, number>(TRACKED_RUNS_MAX)
   let undecidedRuns = 0
   const internals = internalsOf(cluster)
+  // A cluster's first lock can take longer than a background task waits. A missing quorum also shows now,
+  // instead of at the first run.
+  if (options.minMembers === undefined) internals.prepareClaims?.()
 
   const drain = async (timeoutMs: number): Promise<void> => {
     await pollUntil(() => running.size + undecidedRuns === 0 || !isRunning(cluster), timeoutMs)

@@ -23,7 +23,8 @@ answer({
   ready: (members: number, timeoutMs: number) =>
     cluster.ready({ members, timeoutMs }).then(() => true, refused),
   lock: (timeoutMs: number) => cluster.lock('invoice', { timeoutMs }).then(() => true, refused),
-  claim: (timeoutMs: number) => cluster.claim('report', { timeoutMs }).catch(refused),
+  // Without the quorum, so that rows without locks have no voters.
+  claim: (timeoutMs: number) => cluster.claim('report', { minMembers: 1, timeoutMs }).catch(refused),
   order: (timeoutMs: number) =>
     cluster.state.update('orders', (last) => Number(last ?? 0) + 1, { timeoutMs }),
   health: () => cluster.health(),

@@ -58,7 +58,7 @@ async function compete(n: number): Promise<number> {
   const [ready, locks, claims] = await Promise.all([
     call([n], 'ready', isAlone ? 1 : row.workers + 1, timeoutMs),
     isAlone || isLockHeld ? call([n], 'lock', ATTEMPT_MS) : [],
-    // Claims need no quorum, so the manual allows a partitioned seed to win one.
+    // This claim needs no quorum, so the manual allows a partitioned seed to win one.
     isAlone && isReady ? [] : call([n], 'claim', timeoutMs),
   ])
   check(`m${n} is synced`, ready, isReady)

@@ -214,7 +214,8 @@ function createClients(cluster: AnyCluster, name: string): Clients {
   const claim = async (key: string): Promise<boolean> => {
     try {
       const timeoutMs = roundTripsOf(cluster).timeoutMs(CLAIM_TIMEOUT_MS, { trips: 4 })
-      return await space.claim(topic(key), { ttlMs: CLAIM_TTL_MS, timeoutMs })
+      // Without a quorum too: the stream's client is on this server, so no other side would start it.
+      return await space.claim(topic(key), { ttlMs: CLAIM_TTL_MS, minMembers: 1, timeoutMs })
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
       fallbacksOf(cluster).record('resumableStream')

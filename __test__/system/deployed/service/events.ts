@@ -83,7 +83,7 @@ export const EVENTS: Record<string, ServiceEvent> = {
     },
   },
   split: {
-    forbidden: SPLIT_FAULTS,
+    forbidden: [...SPLIT_FAULTS, 'repeated jobs'],
     needsMachines: true,
     run: (servers, { counts, patience }) => split(servers, counts, patience),
   },

@@ -1,6 +1,6 @@
 // `npm run test:system -- service [EVENT...]`: runs examples/service and its Redis twin behind haproxy, and counts what their users notice.
 // The events are deploy, scale, rotate, kill, freeze, lose-host and split. It fails unless hearsay has no count in the first three, and
-// none of a split's own three counts. `split` needs root, iproute2 and nftables; a run of all events skips it otherwise.
+// in a split no repeated job and none of its own three counts. `split` needs root, iproute2 and nftables; a run of all events skips it otherwise.
 //   --only hearsay|redis   runs one system
 //   --deployments N        rolling deployments in `deploy` (10)
 //   --runs N               adds up this many runs of each event (1)

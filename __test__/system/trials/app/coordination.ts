@@ -141,7 +141,8 @@ export function startClaims(work: Workload): void {
   const report = (age: number) => {
     const key = `report/${Math.floor(now() / REPORT_MS) - age}`
     return journal.record({ op: 'report', key }, async (call) => {
-      call.found = !(await cluster.claim(key))
+      // A cluster without locks must stay without voters.
+      call.found = !(await cluster.claim(key, topology.locks ? {} : { minMembers: 1 }))
     })
   }
   // The oldest key outlasts the recovery time, after which a postponed check is due.

@@ -142,13 +142,13 @@ test('a claim survives a restart from disk if all members start together', (t) =
   t.is(twice(15_000), '')
 })
 
-test('a partition excuses a second claim only on the side that missed the first', (t) => {
+test('a partition excuses no second claim', (t) => {
   const twice = (caller: string, cutAt: number) =>
     found(checkLocks, {
       calls: [call('report', 'a', 1, { found: false }), call('report', caller, 9_000, { found: false })],
       faults: [fault('partition', [1], cutAt, 20_000)],
     })
-  t.is(twice('b', 0), '')
+  t.regex(twice('b', 0), /was granted/)
   t.regex(twice('c', 0), /was granted/)
   t.regex(twice('b', 5_000), /was granted/)
 })
@@ -157,6 +157,7 @@ test('a postponed claim or update is due at the end of the recovery time', (t) =
   const faults = [fault('partition', [1], 0, 20_000)]
   const claimAt = (at: number) =>
     found(checkLocks, {
+      topology: topologyWith({ seeds: 1 }),
       calls: [call('report', 'a', 1, { found: false }), call('report', 'b', at, { found: false })],
       faults,
     })

@@ -3,7 +3,8 @@
 // - `held` has `key` and `token`: the member held that lock at `start`. A leader that lacks the tags of its
 //   filter adds `untaggedMs`.
 // - `lock` has `key`, and once granted `token`, and the times at which its function `began` and was `done`.
-// - `claim` has `key`, and `found` if it returned false. `report` is a claim without `minMembers`.
+// - `claim` has `key`, and `found` if it returned false. `report` is a claim with default options, or
+//   with `minMembers: 1` in a cluster without locks.
 import { replicatedMs } from '../features.js'
 import { type Call, callsOf, groupBy, type Run, successesOf } from '../history.js'
 import { LIMITS } from '../plan.js'
@@ -108,11 +109,13 @@ function reportStatus(winner: Call, call: Call, { history, timeline, core, losse
   if (timeline.stoppedIn(early).length > 1 || touches(lost, span)) return 'cancelled'
   // Running members call restarted seeds, but a single seed does not wait for that.
   const isSplit = topology.seeds === 1 ? touches(core.splits, span) : span.start <= history.calm.start
-  if (isSplit || timeline.hasFault(span, [...ISOLATING, ...POWER_OFFS, ...LIMITS])) return 'postponed'
+  // The quorum keeps the sides of a partition from both winning, unless members that know the claim exit too.
+  const isolating = topology.locks && timeline.stoppedIn(span).length === 0 ? [] : ISOLATING
+  if (isSplit || timeline.hasFault(span, [...isolating, ...POWER_OFFS, ...LIMITS])) return 'postponed'
   return touches(timeline.frozen, span) ? 'starved' : 'checked'
 }
 
-/** With default options, a key is granted once among members that reach each other, also across restarts. */
+/** With default options, a key is granted once, also across partitions and restarts. */
 function checkReports(facts: Facts, verdict: Verdict): void {
   const answered = successesOf(facts.history, 'report')
   for (const [key, calls] of groupBy(answered, ({ key }) => key)) {

@@ -1,0 +1,88 @@
+import { codeOf, HearsayError, messageOf } from '../common/errors.js'
+import { CLAIM_SPACE } from '../common/lock-names.js'
+import { sleep } from '../common/timers.js'
+import { outsideTrace } from '../common/untraced.js'
+import type { HealthProbe } from '../internals.js'
+import { splitClaimKey, undecidedError } from './claim.js'
+import type { ClaimLock } from './claim-quorum.js'
+import type { Locks } from './lock.js'
+
+/** Claims count as stopped if a free lock takes longer. That outlasts a failover of the coordinator. */
+const STOPPED_AFTER_MS = 10_000
+/** The pause between two checks, in which a process with no other work can exit. */
+const RECHECK_DELAY_MS = 100
+
+/** Strips the name of the internal lock from the message of its error. */
+const causeOf = (error: unknown, key: string): string => messageOf(error).replace(`no lock '${key}': `, '')
+
+/** Acquires the locks under which claims are decided, and reports when this member gets none. */
+export class ClaimLocks {
+  readonly #locks: Pick<Locks, 'acquire' | 'haveEnded'>
+  readonly #name: string
+  readonly #healthChanged: () => void
+  #isChecking = false
+  /** Why the last check got no lock; undefined if it got one. */
+  #stopCause: string | undefined
+
+  /** `name` is the name of this member. */
+  constructor(locks: Pick<Locks, 'acquire' | 'haveEnded'>, name: string, healthChanged: () => void) {
+    this.#locks = locks
+    this.#name = name
+    this.#healthChanged = healthChanged
+  }
+
+  /** Reports `jobs-stopped` from a failed {@link check} until one succeeds. */
+  readonly probe: HealthProbe = () =>
+    this.#stopCause === undefined
+      ? undefined
+      : { code: 'jobs-stopped', own: true, detail: this.#stopCause, facts: {} }
+
+  /** Acquires the lock of a claim. `fullKey` includes the namespace. */
+  async acquire(fullKey: string, wait: { timeoutMs: number; signal: AbortSignal }): Promise<ClaimLock> {
+    const { space, key } = splitClaimKey(fullKey)
+    try {
+      return await this.#locks.acquire(`${CLAIM_SPACE}/${space}`, key, wait)
+    } catch (error) {
+      const code = codeOf(error)
+      if (code === 'ERR_HEARSAY_TIMEOUT') throw undecidedError(fullKey, causeOf(error, key))
+      if (code !== 'ERR_HEARSAY_NO_QUORUM') throw error
+      const optOut = 'To claim without a quorum, and risk a second winner, pass `minMembers: 1`'
+      throw new HearsayError(code, `the claim of '${key}' needs a quorum: ${causeOf(error, key)}. ${optOut}`)
+    }
+  }
+
+  /**
+   * Requests a lock that no other member wants, in the background, until it is granted. That distinguishes a
+   * missing quorum from a contended key, and notices the recovery without another claim.
+   */
+  check(): void {
+    if (this.#isChecking) return
+    this.#isChecking = true
+    void outsideTrace(() => this.#checkUntilGranted())
+  }
+
+  async #checkUntilGranted(): Promise<void> {
+    while (!this.#locks.haveEnded) {
+      const cause = await this.#tryFreeLock()
+      if (cause !== this.#stopCause) {
+        this.#stopCause = cause
+        this.#healthChanged()
+      }
+      if (cause === undefined) break
+      await sleep(RECHECK_DELAY_MS, { ref: false })
+    }
+    this.#isChecking = false
+  }
+
+  /** Resolves with the cause if the lock is not granted, unless this member is leaving. */
+  async #tryFreeLock(): Promise<string | undefined> {
+    try {
+      const wait = { timeoutMs: STOPPED_AFTER_MS }
+      const lock = await this.#locks.acquire(CLAIM_SPACE, this.#name, wait, true, false)
+      await lock.release()
+      return undefined
+    } catch (error) {
+      return this.#locks.haveEnded ? undefined : causeOf(error, this.#name)
+    }
+  }
+}
