@@ -40,6 +40,8 @@ export interface ClusterInternals {
   /** Bootstraps the voters that claims need, in the background. `health()` reports a failure. */
   prepareClaims?: () => void
   router?: MessageRouter
+  /** Updates the rings and the load balancer with membership changes whose events are still queued. */
+  refreshMembers?: () => void
   slowCalls?: SlowCalls
   keyring?: Keyring
   roundTrips?: RoundTrips

@@ -12,7 +12,7 @@ import type { NoSchema, SchemaShape } from './common/schema.js'
 import { performance, sleep } from './common/timers.js'
 import { checkWait } from './common/wait.js'
 import { writeBuffersOf } from './common/write-buffers.js'
-import type { WriteBuffer } from './internals.js'
+import { internalsOf, type WriteBuffer } from './internals.js'
 import type { NativeCluster } from './native.js'
 import type { ClusterOptions } from './options/options.js'
 
@@ -237,7 +237,8 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * Waits until all running members see exactly each other as alive, and have equal replicas.
+   * Waits until all running members see exactly each other as alive and with the same tags, and have equal
+   * replicas. Their rings and load-balanced requests then use these members and tags.
    *
    * The replicas include all additions to counters that were made before the call.
    *
@@ -253,6 +254,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
       const differs = this.#flushWriteBuffers(flushed) ?? this.#describeDifference()
       if (differs === undefined) {
         for (const buffer of flushed) buffer.dropCache()
+        for (const cluster of this.running) internalsOf(cluster).refreshMembers?.()
         return
       }
       if (performance.now() >= until) {

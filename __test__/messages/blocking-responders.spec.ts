@@ -89,6 +89,32 @@ for (const awaitsFirst of [false, true]) {
   })
 }
 
+for (const options of [{ concurrency: 1, queueMax: 2 }, { queueMax: 2 }]) {
+  test.serial(`a plain responder with ${JSON.stringify(options)} rejects the surplus of a burst`, async (t) => {
+    await using tc = await createSteadyCluster(2)
+    const { worker, burst } = await connect(tc.clusters)
+    const work = (n: unknown): void => {
+      block()
+      if (n === 0) throw new Error('a failed call counts too')
+    }
+    worker.respond('work', work, options)
+    const outcomes = (await burst(10)).map((one) => (one.status === 'fulfilled' ? 'ok' : one.reason.code))
+    t.deepEqual(outcomes, ['ERR_HEARSAY_RESPONDER', 'ok', 'ok', ...Array(7).fill('ERR_HEARSAY_BUSY')])
+  })
+}
+
+test.serial('queueMax without concurrency does not limit an async responder', async (t) => {
+  await using tc = await createSteadyCluster(2)
+  const { worker, burst } = await connect(tc.clusters)
+  let started = 0
+  const work = async (): Promise<void> => {
+    started++
+    await until(() => started === 10)
+  }
+  worker.respond('work', work, { queueMax: 0 })
+  t.deepEqual(new Set((await burst(10)).map(({ status }) => status)), new Set(['fulfilled']))
+})
+
 test.serial('a member that stops during a slow burst runs no further responder', async (t) => {
   await using tc = await createSteadyCluster(2)
   const { caller, worker, burst } = await connect(tc.clusters)

@@ -5,6 +5,7 @@ import type { MemberEvent } from '../../ts/addon/packed.js'
 import { cache } from '../../ts/cache/index.js'
 import { deferred } from '../../ts/common/errors.js'
 import { Cluster, type HearsayError } from '../../ts/index.js'
+import { Cancellations } from '../../ts/messages/cancellation.js'
 import { Requests } from '../../ts/messages/requests.js'
 import type { NativeCluster } from '../../ts/native.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
@@ -236,7 +237,9 @@ test('the load of the local member includes the requests of other callers', asyn
     native: () => native,
     name: 'a',
     flushBatched: () => {},
-    respond: async () => ({ status: Status.ok, bytes: Buffer.alloc(0), load: 5 }),
+    respond: () => t.fail() as never,
+    cancellations: new Cancellations(() => native),
+    respondLocally: async () => ({ status: Status.ok, bytes: Buffer.alloc(0), load: 5 }),
     unsendableReply: () => t.fail() as never,
   })
   await requests.send('a', 't', Buffer.alloc(0), 60_000, undefined)
@@ -251,6 +254,8 @@ test('the load of a member that has left is dropped when its last request settle
     name: 'a',
     flushBatched: () => {},
     respond: () => t.fail() as never,
+    cancellations: new Cancellations(() => native),
+    respondLocally: () => t.fail() as never,
     unsendableReply: () => t.fail() as never,
   })
   const asked = requests.send('b', 't', Buffer.alloc(0), 60_000, undefined)

@@ -7,7 +7,7 @@ import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
-import { PATIENT } from '../support/steady.js'
+import { createSteadyCluster, PATIENT } from '../support/steady.js'
 
 const fast = {
   failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },
@@ -154,6 +154,26 @@ test('a cluster converges despite packet loss and delay', async (t) => {
   await tc.converged({ timeoutMs: 60_000 })
   t.true((tc.clusters[0]?.metrics().dropped.fault ?? 0) > 0)
   tc.heal()
+})
+
+test.serial('after converged(), rings and requests by tags use the new tags', async (t) => {
+  await using tc = await createSteadyCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const workers = { tags: { role: 'worker' } }
+  for (const member of [a, b]) member.respond('who', () => member.self.name)
+  await b.updateTags(workers.tags)
+  await tc.converged(PATIENT)
+  const ring = a.ring({ filter: workers })
+  t.is(await a.request(workers, 'who', null, PATIENT), 'm1')
+
+  await b.updateTags({})
+  // The native threads exchange the tags, while their events wait for the blocked event loop.
+  while (a.root() !== b.root()) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5)
+  await tc.converged(PATIENT)
+  t.is(ring.size, 0)
+  const asked = a.request(workers, 'who', null, PATIENT)
+  await a.updateTags(workers.tags)
+  t.is(await asked, 'm0')
 })
 
 test('peers detect a killed member, and converged() ignores it', async (t) => {

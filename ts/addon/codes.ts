@@ -18,6 +18,8 @@ export const Status = {
 
 /** The status that the addon reports for a request without an answer. */
 export const LocalStatus = {
+  /** The caller of an incoming request has stopped waiting. The record has that request's ticket. */
+  abandoned: 251,
   /** The member was gone before the request could be sent. */
   unsent: 252,
   /** Some answers are overdue: call `repeatRequests`. Belongs to no single request. */

@@ -35,16 +35,21 @@ export class Semaphore {
   }
 
   /**
-   * Takes a permit, synchronously if one is free. The result is false if the queue is full, or if {@link end}
-   * is called first.
+   * Takes a permit, synchronously if one is free. The result is false if the queue is full.
+   * `onQueued` gets a function that removes the task from the queue, with the result false.
    */
-  acquire(): boolean | Promise<boolean> {
+  acquire(onQueued?: (leaveQueue: () => void) => void): boolean | Promise<boolean> {
     if (this.hasPermit) {
       this.#running++
       return true
     }
     if (this.#queue.size >= this.#queueMax) return false
-    return new Promise((resolve) => this.#queue.add(resolve))
+    return new Promise((resolve) => {
+      this.#queue.add(resolve)
+      onQueued?.(() => {
+        if (this.#queue.delete(resolve)) resolve(false)
+      })
+    })
   }
 
   /** Returns a permit. The first queued task gets it. */
@@ -56,11 +61,5 @@ export class Semaphore {
       this.#queue.delete(next)
       next(true)
     }
-  }
-
-  /** Rejects all queued tasks: their `acquire` resolves with false. */
-  end(): void {
-    for (const resolve of this.#queue) resolve(false)
-    this.#queue.clear()
   }
 }

@@ -411,9 +411,13 @@ export class LoadBalancer {
     }).unref()
   }
 
+  invalidateMembers(): void {
+    this.#membersReadAt = Number.NEGATIVE_INFINITY
+  }
+
   /** Invalidates the member list, and fails over the idempotent requests of a suspected member. */
   handleMemberEvent(event: MemberEvent): void {
-    this.#membersReadAt = Number.NEGATIVE_INFINITY
+    this.invalidateMembers()
     if (event.type !== 'memberSuspected' || this.#failovers.size === 0) return
     for (const failOver of this.#failovers.get(event.member.name) ?? []) failOver()
   }

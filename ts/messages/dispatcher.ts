@@ -11,7 +11,7 @@ export interface RequestMessage extends Incoming {
 
 /** The outcome of a request from this member: an answer, or the reason why there is none. */
 export interface AnswerMessage {
-  /** The id that the addon's `request` returned. */
+  /** The id that the addon's `request` returned, or the ticket of an abandoned inbound request. */
   id: number
   /** One of `Status` or `LocalStatus`. */
   status: number

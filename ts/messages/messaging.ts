@@ -15,6 +15,7 @@ import type {
 import type { WaitOptions } from '../common/wait.js'
 import type { ClusterEvents } from '../members/events.js'
 import type { AnyMember, AnyOptions } from './balancer.js'
+import type { Caller } from './caller.js'
 import type { Handler, Sender } from './handlers.js'
 import type { Sent } from './publisher.js'
 import type { Answers, QueryOptions } from './queries.js'
@@ -159,7 +160,8 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
    * Registers this member's responder for the requests and queries on a topic, and returns a function that
    * removes it.
    *
-   * Requests beyond `concurrency` and `queueMax` are rejected with `ERR_HEARSAY_BUSY`.
+   * Requests beyond `concurrency` and `queueMax` are rejected with `ERR_HEARSAY_BUSY`. A request does not start
+   * once its caller has reported a timeout or an abort, and a running responder sees that in `caller.signal`.
    *
    * @throws `ERR_HEARSAY_ARGUMENT` if the topic already has a responder on this member, `ERR_HEARSAY_TOPIC`
    * or `ERR_HEARSAY_STOPPED`.
@@ -172,7 +174,7 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
    */
   respond<T extends QueryOf<S>>(
     topic: T,
-    responder: (payload: QueryPayloadOf<S, T>, sender: Sender) => AnswerOf<S, T> | Promise<AnswerOf<S, T>>,
+    responder: (payload: QueryPayloadOf<S, T>, caller: Caller) => AnswerOf<S, T> | Promise<AnswerOf<S, T>>,
     options?: RespondOptions,
   ): () => void
 }

@@ -5,6 +5,7 @@ import { beginWait, endWait } from '../common/alive.js'
 import { AbortError, attempt, callAddon, fromNative, HearsayError, stoppedError } from '../common/errors.js'
 import { afterPendingReads, performance } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
+import { Cancellation, type Cancellations } from './cancellation.js'
 import type { AnswerMessage, RequestMessage } from './dispatcher.js'
 import type { Incoming } from './envelope.js'
 
@@ -32,16 +33,32 @@ export interface RequestsHost {
   name: string
   /** Sends the queued request or answer, no later than the end of this event loop turn. */
   flushBatched(): void
-  /** Runs the responder of a topic. Never rejects. */
-  respond(message: Incoming): Promise<Reply>
+  /** Runs the responder for another member's request. Never rejects. */
+  respond(message: RequestMessage): Promise<Reply>
+  /** Runs the responder for this member's own request. Never rejects. */
+  respondLocally(message: Incoming, call: Cancellation): Promise<Reply>
+  cancellations: Cancellations
   /** Logs and counts an answer that the addon rejected, and returns an error reply to send instead. */
   unsendableReply(topic: string, error: unknown): Reply
+}
+
+/** How a request is sent. */
+export interface Delivery {
+  /** The encoded trace context. */
+  context?: string | undefined
+  /** Whether the request opens no stream if it fits in a datagram. */
+  isConnectionless?: boolean
+  /** Whether the request runs even after its caller has stopped waiting. */
+  runsLate?: boolean
 }
 
 /** A request from this member that has no outcome yet. */
 interface PendingRequest {
   peer: PeerLoad
   timeoutMs: number
+  runsLate: boolean
+  /** The responder's side of a request to this member itself. */
+  localCall: Cancellation | undefined
   /** When the request was sent, by `performance.now()`. */
   sentAt: number
   resolve(reply: Reply): void
@@ -92,8 +109,7 @@ export class Requests {
     bytes: Uint8Array,
     timeoutMs: number,
     signal: AbortSignal | undefined,
-    context?: string,
-    isConnectionless?: boolean,
+    { context, isConnectionless, runsLate = false }: Delivery = {},
   ): Promise<Reply> {
     if (signal?.aborted) throw new AbortError(signal.reason)
     const id = callAddon(this.#host.native(), (n) =>
@@ -113,6 +129,8 @@ export class Requests {
       const pending: PendingRequest = {
         peer,
         timeoutMs,
+        runsLate,
+        localCall: member === this.#host.name ? new Cancellation(this.#host.cancellations) : undefined,
         sentAt,
         resolve,
         reject,
@@ -124,11 +142,12 @@ export class Requests {
         onAbort(signal, abort)
         pending.removeAbortListener = () => offAbort(signal, abort)
       }
-      if (member !== this.#host.name) {
+      if (pending.localCall === undefined) {
         this.#host.flushBatched()
         return
       }
-      void this.#host.respond({ from: member, topic, bytes: Buffer.from(bytes), context }).then((reply) => {
+      const message = { from: member, topic, bytes: Buffer.from(bytes), context }
+      void this.#host.respondLocally(message, pending.localCall).then((reply) => {
         // Copied, because the responder may reuse the buffer of its answer.
         const copy = { ...reply, bytes: Buffer.from(reply.bytes) }
         const pending = this.#takePending(id)
@@ -153,12 +172,17 @@ export class Requests {
     return pending
   }
 
-  /** Rejects a request if it is still pending, and cancels it in the addon. */
+  /** Rejects a request if it is still pending, and tells its responder unless it must run late. */
   #failRequest(id: number, error: Error): void {
     const pending = this.#takePending(id)
     if (pending === undefined) return
-    this.#cancelInAddon(id)
     pending.reject(error)
+    if (pending.runsLate) {
+      this.#cancelInAddon(id)
+      return
+    }
+    attempt(() => this.#host.native().abandonRequest(id))
+    pending.localCall?.cancel()
   }
 
   #cancelInAddon(id: number): void {
@@ -172,8 +196,12 @@ export class Requests {
     return peer.load > 0 && performance.now() < peer.loadExpiresAt ? peer.inFlight + peer.load : peer.inFlight
   }
 
-  /** Settles the promise of an outbound request. */
+  /** Settles the promise of an outbound request, or cancels an inbound one. */
   handleAnswer({ id, status, load, bytes }: AnswerMessage): void {
+    if (status === LocalStatus.abandoned) {
+      this.#host.cancellations.handleAbandoned(id)
+      return
+    }
     if (status === LocalStatus.silent) {
       afterPendingReads(() => attempt(() => this.#host.native().repeatRequests()))
       return

@@ -6,12 +6,16 @@ import type { Semaphore } from '../common/semaphore.js'
 import { performance } from '../common/timers.js'
 import type { Tracing } from '../common/tracing.js'
 import type { NativeCluster } from '../native.js'
+import { LazyCaller } from './caller.js'
+import { Cancellation, Cancellations } from './cancellation.js'
 import { encodeFailure } from './cause.js'
+import type { RequestMessage } from './dispatcher.js'
 import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import { type BoundHandler, bindHandler, decodeWithLazyLabel, type Handler } from './handlers.js'
 import { Pacer } from './pacing.js'
 import { QUERY_BUSY } from './replies.js'
 import type { Reply } from './requests.js'
+import type { ResponderLimit } from './responder-limit.js'
 import type { Topic } from './topic.js'
 import { TopicMap } from './topic-map.js'
 
@@ -21,7 +25,7 @@ export interface RespondOptions {
   concurrency?: number | undefined
   /**
    * Maximum number of further requests that wait, 0 to 65,536. More are rejected immediately. Default:
-   * `concurrency`.
+   * `concurrency`, or no limit for a responder that returns plain values.
    */
   queueMax?: number | undefined
 }
@@ -43,21 +47,32 @@ export interface RespondersHost {
   responderFailed(topic: string, error: unknown): void
 }
 
-interface Responder extends Topic {
-  /** Enforces `concurrency` and `queueMax`. */
-  semaphore: Semaphore
-  responder: BoundHandler
+/** @internal How a responder is called. */
+export interface ResponderSettings {
+  limit: ResponderLimit
   /** Whether the responder also gets the encoded payload. */
   wantsBytes: boolean
+  /** Whether a request runs even after its caller has stopped waiting. */
+  runsLate: boolean
 }
+
+interface Responder extends Topic, ResponderSettings {
+  responder: BoundHandler
+}
+
+type CallKind = 'request' | 'query'
 
 interface ResponderReply extends Reply {
   /** An error's message without its name and code, which is sent if `bytes` is too long. */
   plain?: Uint8Array
 }
 
+/** A reply without a payload. A cancelled call gets the status `lost`. */
+const emptyReply = (status: number): Reply => ({ status, bytes: Buffer.alloc(0) })
+
 /** @internal The responders of this member: runs them for requests and queries, and builds their replies. */
 export class Responders {
+  readonly cancellations: Cancellations
   readonly #host: RespondersHost
   readonly #tracing: Tracing
   /** The responders by topic name, including the namespace prefix. */
@@ -68,6 +83,7 @@ export class Responders {
 
   /** `flush` sends the queued answers. */
   constructor(host: RespondersHost, tracing: Tracing, flush: () => void) {
+    this.cancellations = new Cancellations(() => host.native())
     this.#pacer = new Pacer(flush)
     this.#host = host
     this.#tracing = tracing
@@ -82,7 +98,7 @@ export class Responders {
     const loads = new Map<Semaphore, number>()
     return requests.some((request) => {
       const { topic } = (request.topic === CONTEXT_TOPIC && unwrap(request)) || request
-      const semaphore = this.#responders.get(topic)?.semaphore
+      const semaphore = this.#responders.get(topic)?.limit.semaphore
       if (semaphore === undefined || semaphore.load === 0) return false
       const load = (loads.get(semaphore) ?? semaphore.load) + 1
       loads.set(semaphore, load)
@@ -91,7 +107,7 @@ export class Responders {
   }
 
   /** Adds the responder of a topic; returns a function that removes it. */
-  add(topic: Topic, responder: Handler, semaphore: Semaphore, wantsBytes = false): () => void {
+  add(topic: Topic, responder: Handler, settings: ResponderSettings): () => void {
     const { full, short } = topic
     if (this.#responders.has(full)) {
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `this member already has a responder for '${short}'`)
@@ -102,7 +118,7 @@ export class Responders {
       const answer = responder(payload, sender)
       return isThenable(answer) ? Promise.resolve(answer) : answer
     }
-    const added = { ...topic, responder: bindHandler(promising, this.#tracing), semaphore, wantsBytes }
+    const added = { ...topic, ...settings, responder: bindHandler(promising, this.#tracing) }
     this.#responders.set(full, added)
     return () => {
       if (this.#responders.get(full) !== added) return
@@ -111,47 +127,63 @@ export class Responders {
     }
   }
 
+  /** Runs the responder for another member's request. Never rejects. */
+  runRequest(message: RequestMessage): Promise<Reply> {
+    const ticket = this.#responders.get(message.topic)?.runsLate ? undefined : message.ticket
+    return this.run(message, 'request', new Cancellation(this.cancellations, ticket))
+  }
+
   /**
-   * Runs the responder of a message's topic, within its concurrency limit. Never rejects: failures become the
-   * reply's status.
+   * Runs the responder of a message's topic within its limit, unless the call is cancelled first. Never rejects:
+   * failures become the reply's status.
    */
-  async run(message: Incoming, operation: 'request' | 'query'): Promise<ResponderReply> {
-    const { from, topic, bytes } = message
-    const registered = this.#responders.get(topic)
-    if (registered === undefined) return { status: Status.none, bytes: Buffer.alloc(0) }
-    const { semaphore, codec, short, namespace, responder } = registered
-    const acquired = semaphore.acquire()
+  async run(message: Incoming, operation: CallKind, call: Cancellation): Promise<ResponderReply> {
+    const registered = this.#responders.get(message.topic)
+    if (registered === undefined) return emptyReply(Status.none)
+    if (call.isCancelled) return emptyReply(Status.lost)
+    const { limit, codec, short } = registered
+    const acquired = limit.semaphore.acquire((leaveQueue) => call.setQueued(leaveQueue))
     if (acquired !== true) {
       // The handler ahead may have used up the time slice already.
       this.#pacer.start(this.#limitedStartedAt)
-      if (!(await acquired)) return { status: Status.busy, bytes: Buffer.alloc(0), load: semaphore.load }
+      if (!(await acquired)) return { ...emptyReply(Status.busy), load: limit.load }
       while (!this.#pacer.hasTime()) await this.#pacer.nextSlice
+      if (call.isCancelled) {
+        limit.finish(false)
+        return emptyReply(Status.lost)
+      }
     }
-    if (Number.isFinite(semaphore.capacity)) this.#limitedStartedAt = performance.now()
+    if (Number.isFinite(limit.semaphore.capacity)) this.#limitedStartedAt = performance.now()
     let reply: ResponderReply
+    let isPromise = false
     try {
-      const payload = decodeWithLazyLabel(
-        codec,
-        () => `the payload of '${short}'`,
-        bytes,
-        registered.undecodable,
-      )
-      const context = this.#tracing.accept(message.context)
-      const traced = this.#tracing.tracesHandlers
-        ? { operation, self: this.#host.name, namespace, topic: short, peer: from }
-        : undefined
-      const sender = registered.wantsBytes ? { from, bytes } : { from }
-      const result = responder(payload, sender, traced, context)
+      const result = this.#callResponder(registered, message, operation, call)
+      isPromise = isThenable(result)
+      if (isPromise) limit.startPromise()
       // Awaiting a plain value would cost a microtask.
-      const answer = isThenable(result) ? await result : result
-      const encoded = encodePayload(codec, `the answer to '${short}'`, answer)
-      reply = { status: Status.ok, bytes: encoded, load: 0 }
+      const answer = isPromise ? await result : result
+      reply = { status: Status.ok, bytes: encodePayload(codec, `the answer to '${short}'`, answer), load: 0 }
     } catch (error) {
-      reply = this.#failedReply(short, error)
+      reply = call.isCauseOf(error) ? emptyReply(Status.lost) : this.#failedReply(short, error)
     }
-    semaphore.release()
-    reply.load = semaphore.load
+    call.finish()
+    if (!isPromise && limit.countsPlainCalls) await undefined
+    limit.finish(isPromise)
+    reply.load = limit.load
     return reply
+  }
+
+  /** Decodes the payload, and returns what the responder returns. */
+  #callResponder(registered: Responder, message: Incoming, operation: CallKind, call: Cancellation): unknown {
+    const { codec, short, namespace, responder, undecodable, wantsBytes } = registered
+    const { from, bytes } = message
+    const payload = decodeWithLazyLabel(codec, () => `the payload of '${short}'`, bytes, undecodable)
+    const context = this.#tracing.accept(message.context)
+    const traced = this.#tracing.tracesHandlers
+      ? { operation, self: this.#host.name, namespace, topic: short, peer: from }
+      : undefined
+    const sender = wantsBytes ? { from, bytes } : new LazyCaller(from, call)
+    return responder(payload, sender, traced, context)
   }
 
   /** Logs what a responder threw, and builds the error reply. */
@@ -187,9 +219,9 @@ export class Responders {
       }
     }
     // A responder that is at its `concurrency` queues or rejects the query instead.
-    const semaphore = this.#responders.get(message.topic)?.semaphore
+    const semaphore = this.#responders.get(message.topic)?.limit.semaphore
     while (semaphore?.hasPermit && !this.#pacer.hasTime()) await this.#pacer.nextSlice
-    const reply = await this.run(message, 'query')
+    const reply = await this.run(message, 'query', new Cancellation(this.cancellations))
     if (reply.status === Status.busy) {
       reply.status = Status.failed
       reply.bytes = Buffer.from(QUERY_BUSY)
@@ -206,9 +238,9 @@ export class Responders {
     }
   }
 
-  /** Removes all responders and rejects queued requests. Called when the member stops. */
+  /** Removes all responders and cancels their calls. Called when the member stops. */
   end(): void {
-    for (const { semaphore } of this.#responders.values()) semaphore.end()
     this.#responders.clear()
+    this.cancellations.end()
   }
 }

@@ -11,7 +11,6 @@ import {
 } from '../common/errors.js'
 import type { Outcome } from '../common/latencies.js'
 import type { RoundTrips } from '../common/round-trips.js'
-import { Semaphore } from '../common/semaphore.js'
 import type { Telemetry } from '../common/telemetry.js'
 import { performance } from '../common/timers.js'
 import { isInternal, type Operation, type Tracing } from '../common/tracing.js'
@@ -28,6 +27,7 @@ import { Publisher, type PublisherHost, type Sent } from './publisher.js'
 import { type Answers, checkQueryOptions, Queries, type QueryOptions } from './queries.js'
 import { readReply } from './replies.js'
 import { type Reply, Requests } from './requests.js'
+import { ResponderLimit } from './responder-limit.js'
 import { checkRespondOptions, Responders, type RespondersHost, type RespondOptions } from './responders.js'
 import { Subscriptions, type SubscriptionsHost } from './subscriptions.js'
 import { Taps } from './taps.js'
@@ -37,6 +37,7 @@ import {
   isOperatorTopic,
   OPERATOR_SPACE,
   resolveTopic,
+  runsLate,
   type Space,
 } from './topic.js'
 import type { TopicMap } from './topic-map.js'
@@ -89,7 +90,9 @@ export class MessageRouter {
       native: () => host.native(),
       name: host.name,
       flushBatched: () => this.transport.flushBatched(),
-      respond: (message) => this.#responders.run(message, 'request'),
+      respond: (message) => this.#responders.runRequest(message),
+      respondLocally: (message, call) => this.#responders.run(message, 'request', call),
+      cancellations: this.#responders.cancellations,
       unsendableReply: (topic, error) => this.#responders.unsendableReply(topic, error),
     })
     this.#balancer = new LoadBalancer({
@@ -165,9 +168,10 @@ export class MessageRouter {
         // Copy the bytes of a custom codec, which may reuse its buffer before a retry sends them again.
         const bytes = topic.codec === 'json' ? encoded : Buffer.from(encoded)
         this.#host.native()
+        const delivery = { context, runsLate: runsLate(topic, space) }
         const send: SendRequest = async (to, timeoutMs, signal) => {
           this.taps.notify?.('request', topic, bytes, to)
-          return readReply(to, topic, await this.#requests.send(to, full, bytes, timeoutMs, signal, context))
+          return readReply(to, topic, await this.#requests.send(to, full, bytes, timeoutMs, signal, delivery))
         }
         answer = await traced(this.#balancer.request(member, full, options, send))
       } else {
@@ -176,17 +180,14 @@ export class MessageRouter {
         checkName(member)
         const bytes = encodeTopicPayload(topic, payload)
         this.taps.notify?.('request', topic, bytes, member)
+        const delivery = {
+          context,
+          isConnectionless: isConnectionless(options),
+          runsLate: runsLate(topic, space),
+        }
         let reply: Reply
         try {
-          reply = await this.#requests.send(
-            member,
-            full,
-            bytes,
-            timeoutMs,
-            signal,
-            context,
-            isConnectionless(options),
-          )
+          reply = await this.#requests.send(member, full, bytes, timeoutMs, signal, delivery)
         } catch (error) {
           throw copyWithCurrentStack(error)
         }
@@ -220,18 +221,20 @@ export class MessageRouter {
 
   respond(name: string, responder: Handler, options?: RespondOptions, space?: Space): () => void {
     checkHandler(responder)
-    const semaphore = new Semaphore(checkRespondOptions(options))
-    return this.#responders.add(
-      resolveTopic(name, space, this.#host),
-      responder,
-      semaphore,
-      wantsPayloadBytes(options),
-    )
+    const limit = new ResponderLimit(checkRespondOptions(options))
+    const topic = resolveTopic(name, space, this.#host)
+    const settings = { limit, wantsBytes: wantsPayloadBytes(options), runsLate: runsLate(topic, space) }
+    return this.#responders.add(topic, responder, settings)
   }
 
   /** The topics that have subscribers and those that have a responder, by their names on the wire. */
   listenedTopics(): TopicMap[] {
     return [this.#subscriptions.topics, this.#responders.topics]
+  }
+
+  /** Makes the next load-balanced request read the member list again. */
+  refreshMembers(): void {
+    this.#balancer.invalidateMembers()
   }
 
   /** Routes an event of the addon. Errors that subscribers throw are added to `thrown`. */

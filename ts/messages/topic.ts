@@ -1,6 +1,7 @@
 import { wrongArgument } from '../common/check.js'
 import { type Codec, encodePayload } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
+import { isInternal } from '../common/tracing.js'
 
 /**
  * The topic on which the command line and the live status page send requests to members. Its payloads are
@@ -37,6 +38,8 @@ export interface Space extends Encoding {
   name: string
   /** Prefix of its topics. */
   prefix: string
+  /** Whether hearsay or one of its integrations uses the namespace, as opposed to the application. */
+  isLibrary?(): boolean
 }
 
 /** A topic, resolved against its namespace. */
@@ -73,6 +76,14 @@ export function resolveTopic(name: unknown, space: Space | undefined, root: Enco
     }
   }
   return { full: name, short: name, namespace: undefined, codec: root.codec }
+}
+
+/**
+ * @internal Whether the requests on a topic run even after their caller has stopped waiting. Caches, claims and
+ * integrations need their invalidations and transfers to arrive, however late.
+ */
+export function runsLate({ namespace }: Topic, space: Space | undefined): boolean {
+  return isInternal(namespace) || space?.isLibrary?.() === true
 }
 
 /**

@@ -57,6 +57,7 @@ pub fn replace_methods(exports: Object<'_>, env: Env) -> napi::Result<()> {
         function("publish", NativeCluster::publish)?,
         function("request", NativeCluster::request)?,
         function("endRequest", NativeCluster::end_request)?,
+        function("isAbandoned", NativeCluster::is_abandoned)?,
         function("answerRequest", NativeCluster::answer_request)?,
         function("send", NativeCluster::send)?,
         function("answer", NativeCluster::answer)?,

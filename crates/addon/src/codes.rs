@@ -20,6 +20,8 @@ pub mod flag {
 
 /// Statuses that the addon reports for a request without an answer. They never appear on the wire.
 pub mod local_status {
+    /// The caller of an incoming request has stopped waiting. The record has that request's ticket.
+    pub const ABANDONED: u8 = 251;
     /// The member was gone before the request could be sent.
     pub const UNSENT: u8 = 252;
     /// Some answers are overdue: call `repeatRequests`. Belongs to no single request.

@@ -178,8 +178,9 @@ impl Trial {
                     RequestEvent::Run { run, payload } => {
                         self.world.answer_request(host, run, (run % 4) as u8, &payload)
                     }
-                    RequestEvent::Ended { number, .. } => self.world.end_request(host, number),
-                    RequestEvent::Answered { .. } | RequestEvent::Silent => {}
+                    RequestEvent::Ended { number, .. } => self.world.abandon_request(host, number),
+                    RequestEvent::Answered { .. } | RequestEvent::Abandoned { .. } | RequestEvent::Silent => {
+                    }
                 }
             }
         }

@@ -327,7 +327,7 @@ fn step(maker: &mut Maker, sender: MemberId) -> (u8, Vec<u8>) {
                 DatagramMessage::Repeat {
                     sender: maker.pick([sender, ME, MemberId(u64::MAX)]),
                     next,
-                    unused: 0,
+                    bytes_max: 0,
                 }
                 .encode(),
             );

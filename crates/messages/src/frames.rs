@@ -149,8 +149,8 @@ messages! {
         34 Repeat {
             sender: MemberId,
             next: Option<u64> as Known,
-            /// Always 0. Decoders of all releases expect these bytes, and ignore their value.
-            unused: u64,
+            /// The peer may stop after this many bytes. 0 leaves the limit to the peer. Older members ignore it.
+            bytes_max: u64,
         },
     }
 }
@@ -256,7 +256,7 @@ mod tests {
         let datagrams = [
             DatagramMessage::Held(vec![(MemberId(1), 2), (MemberId(3), 4)]),
             DatagramMessage::AskHeld,
-            DatagramMessage::Repeat { sender: MemberId(9), next: None, unused: 8 },
+            DatagramMessage::Repeat { sender: MemberId(9), next: None, bytes_max: 8 },
         ];
         for datagram in datagrams {
             let bytes = datagram.encode();
@@ -332,11 +332,11 @@ mod tests {
             (DatagramMessage::Held(vec![(sender, 2)]), "20100007000000000000000200000000000000"),
             (DatagramMessage::AskHeld, "210000"),
             (
-                DatagramMessage::Repeat { sender, next: Some(4), unused: 8 },
+                DatagramMessage::Repeat { sender, next: Some(4), bytes_max: 8 },
                 "22190007000000000000000104000000000000000800000000000000",
             ),
             (
-                DatagramMessage::Repeat { sender, next: None, unused: 8 },
+                DatagramMessage::Repeat { sender, next: None, bytes_max: 8 },
                 "22190007000000000000000000000000000000000800000000000000",
             ),
         ];

@@ -11,6 +11,7 @@ use hearsay_base::time::Mono;
 
 use crate::frames::Head;
 use crate::pending_topics::PendingTopics;
+use crate::transfer::Transfer;
 
 /// Maximum unacknowledged subscriptions. Further topics are sent later in a batch.
 const UNACKED_SUBSCRIPTIONS_MAX: usize = 256;
@@ -37,6 +38,8 @@ pub struct IncomingStream {
     pub received_at: Mono,
     /// When the last RPC request arrived from the sender.
     pub last_request_at: Option<Mono>,
+    /// Set while the stream's latest chunks may be followed by messages that this member lacks.
+    pub transfer: Option<Transfer>,
     reverse_frames: VecDeque<Vec<u8>>,
     /// The subscriptions for which the sender has yet to replay chunks.
     pub pending: PendingTopics,

@@ -22,6 +22,7 @@
 //!   returns `None`.
 //! - On an accepted stream: respond with [`Messenger::accept`], pass frames to [`Messenger::handle_frame`]
 //!   and announced chunks to [`Messenger::handle_chunk`], and write [`Messenger::next_reverse_frame`].
+//!   Report a chunk that has arrived only in part to [`Messenger::handle_partial_chunk`].
 #![forbid(unsafe_code)]
 
 mod chunk;
@@ -40,9 +41,11 @@ mod peer_topics;
 mod pending_topics;
 mod queue;
 mod ring;
+mod sent;
 mod settings;
 mod skipped;
 mod subscriptions;
+mod transfer;
 
 pub use chunk::{Chunk, ChunkName, Malformed, Seal, topic_hash};
 pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};

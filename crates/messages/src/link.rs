@@ -15,6 +15,7 @@ use crate::log::{LocalLog, RetainedChunks};
 use crate::peer_topics::PeerTopics;
 use crate::queue::{Frame, QueuedChunk, SendQueue};
 use crate::ring::Span;
+use crate::sent::SentRanges;
 use crate::skipped::SkippedRange;
 use crate::subscriptions::TOPICS_MAX;
 
@@ -41,15 +42,24 @@ enum State {
     Open,
 }
 
-/// Remembers the last retransmission of a log, so that the same chunks are not sent again if the peer repeats
-/// its request.
-struct Retransmission {
-    /// The first number requested, and the number up to which all available chunks were sent.
-    next: u64,
-    until: u64,
-    /// How many chunks this member had received out of order at that time. If the count has changed, it may
-    /// have new chunks within the range.
-    late: u64,
+/// The part of a log that a peer has requested.
+pub struct Retransmission {
+    pub sender: MemberId,
+    /// The number of the first requested message.
+    pub next: u64,
+    /// The peer's limit in bytes, or 0 for none.
+    pub bytes_max: u64,
+    /// Chunks written before this time are exempt from the peer's limit, because they may be evicted before its
+    /// next request.
+    pub expiring_before: Mono,
+}
+
+impl Retransmission {
+    /// Whether to stop before `chunk`, after `bytes` were queued.
+    fn is_complete(&self, bytes: usize, chunk: &Chunk) -> bool {
+        let is_limited = self.bytes_max > 0 && chunk.created_at >= self.expiring_before;
+        bytes > RETRANSMIT_BYTES_MAX || is_limited && bytes as u64 >= self.bytes_max
+    }
 }
 
 /// What the host must do with the outgoing stream to a peer.
@@ -92,8 +102,12 @@ pub struct Link {
     skipped_before_backfill: Option<u64>,
     /// For each sender, the messages that were filtered out for the peer and are not yet reported to it.
     skips: BTreeMap<MemberId, SkippedRange>,
-    /// The last retransmission to the peer on this stream, keyed by the member whose log was retransmitted.
-    repeated: BTreeMap<MemberId, Retransmission>,
+    /// For each sender, the chunks that were queued on this stream: all of this member's own, except replays, and
+    /// the retransmitted ones of other members.
+    sent: BTreeMap<MemberId, SentRanges>,
+    /// This member's chunks that were replayed on this stream. The peer ignores those that predate its
+    /// subscription, so a repair may still need them.
+    replayed: SentRanges,
     /// Whether the stream stays open even when idle, because this member relays to the peer and must track
     /// its subscriptions.
     pub tracks_topics: bool,
@@ -104,6 +118,8 @@ pub struct Link {
     /// Senders whose logs the peer wants retransmitted from its own start time on. These requests are
     /// deferred until `started_at` is known.
     deferred_repairs: BTreeSet<MemberId>,
+    /// For each other member's log that was retransmitted while no stream was open, the requested number.
+    deferred_ends: BTreeMap<MemberId, u64>,
 }
 
 impl Link {
@@ -125,11 +141,13 @@ impl Link {
             skipped: Some(0),
             skipped_before_backfill: None,
             skips: BTreeMap::new(),
-            repeated: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            replayed: SentRanges::default(),
             tracks_topics: false,
             was_open: false,
             started_at: None,
             deferred_repairs: BTreeSet::new(),
+            deferred_ends: BTreeMap::new(),
         }
     }
 
@@ -158,6 +176,7 @@ impl Link {
             && (!self.queue.is_empty()
                 || !self.skips.is_empty()
                 || !self.deferred_repairs.is_empty()
+                || !self.deferred_ends.is_empty()
                 || self.tracks_topics
                 || end.is_some_and(|end| self.synced < end))
     }
@@ -235,6 +254,7 @@ impl Link {
     ) -> u64 {
         if direct {
             self.queue.remove_own_chunks(me);
+            self.sent.remove(&me);
         }
         let end = local.end();
         let until = self.queue.first_own_message(me).unwrap_or(end);
@@ -260,6 +280,7 @@ impl Link {
         for chunk in local.retained.since(from).filter(|chunk| chunk.name.first < until) {
             if !direct || is_backup || self.peer_topics.has_any(&chunk.topics) {
                 missing.push(QueuedChunk::new(chunk, base));
+                self.record_sent(chunk);
                 base = chunk.name.end();
             } else {
                 self.skipped.get_or_insert(chunk.name.first);
@@ -268,6 +289,9 @@ impl Link {
         self.base = direct.then_some(base);
         (self.passed, self.marked) = (end, if direct { base } else { end });
         self.queue.push_front(next.is_none().then_some(&Head::Begin { sender: me, next: from }), missing);
+        for (sender, next) in std::mem::take(&mut self.deferred_ends) {
+            self.end_retransmission(me, sender, next);
+        }
         from
     }
 
@@ -296,7 +320,7 @@ impl Link {
         self.queue.remove_own_chunks(me);
         self.peer_topics.block = None;
         (self.base, self.synced) = (None, self.settled);
-        self.repeated.clear();
+        self.forget_sent();
         self.skips.remove(&me);
         self.skipped = self.skipped_before_backfill.take().or(self.skipped);
     }
@@ -318,10 +342,29 @@ impl Link {
     }
 
     fn add(&mut self, me: MemberId, queued: QueuedChunk, bytes_max: usize) {
+        if queued.again.is_some() {
+            self.replayed.insert(&queued.chunk.name);
+        } else if queued.chunk.name.sender == me {
+            self.record_sent(&queued.chunk);
+        }
         if self.queue.add(me, queued, bytes_max) {
-            self.repeated.clear();
+            self.forget_sent();
             self.has_overflowed = true;
         }
+    }
+
+    fn record_sent(&mut self, chunk: &Chunk) {
+        self.sent.entry(chunk.name.sender).or_default().insert(&chunk.name);
+    }
+
+    fn was_sent(&self, chunk: &Chunk) -> bool {
+        self.sent.get(&chunk.name.sender).is_some_and(|sent| sent.contains(&chunk.name))
+    }
+
+    /// Called when queued chunks may not reach the peer.
+    fn forget_sent(&mut self) {
+        self.sent.clear();
+        self.replayed = SentRanges::default();
     }
 
     /// Whether at most `bytes_max` are queued, after dropping expired direct messages.
@@ -500,48 +543,55 @@ impl Link {
         self.started_at
     }
 
-    /// Retransmits `chunks` of a sender's log from number `next`, and returns how many were queued. Unless
-    /// `all` is set, chunks that the peer does not subscribe to are filtered out. `late` is the number of
-    /// chunks that this member has received out of order.
+    /// Retransmits the requested `chunks` that were not queued on this stream before, and returns their count.
+    /// Unless `all` is set, chunks that the peer does not subscribe to are filtered out.
     pub fn retransmit<'a>(
         &mut self,
         me: MemberId,
-        (sender, next, late): (MemberId, u64, u64),
+        request: &Retransmission,
         chunks: impl Iterator<Item = &'a Arc<Chunk>>,
         all: bool,
         bytes_max: usize,
     ) -> u64 {
-        // Chunks that were already retransmitted on this stream, and did not fill the gap, are not sent
-        // again.
-        let repeated = self.repeated.get(&sender).filter(|before| before.next == next && before.late == late);
-        let repeated = repeated.map_or(0, |before| before.until);
+        let Retransmission { sender, next, .. } = *request;
         let (mut base, mut bytes, mut count) = (next, 0, 0);
         for chunk in chunks.filter(|chunk| chunk.name.end() > next) {
+            if request.is_complete(bytes, chunk) {
+                break;
+            }
             // If this member itself lacks the preceding messages, `begin` must not cover them. The requester
             // would otherwise take them as filtered out, and stop requesting them.
             let begin = if chunk.name.first <= base { base } else { chunk.name.first };
             base = chunk.name.end();
-            if base <= repeated {
+            if self.was_sent(chunk) {
                 continue;
             }
             if all || chunk.topics.is_empty() || self.may_want(chunk, false) {
                 let skipped = self.take_skipped(sender);
+                self.record_sent(chunk);
                 self.add(me, QueuedChunk { skipped, ..QueuedChunk::new(chunk, begin) }, bytes_max);
                 count += 1;
                 bytes += chunk.sealed.len();
             } else {
                 self.skip(sender, SkippedRange::new(chunk, None));
             }
-            if bytes > RETRANSMIT_BYTES_MAX {
-                break;
-            }
         }
         self.send_skipped();
-        self.repeated.insert(sender, Retransmission { next, until: base, late });
         count
     }
 
-    /// Handles a subscription: replays the chunks with that topic from number `since`, then queues the ack.
+    /// Queues the END frame that completes the response to a request from number `next`. Opening a stream drops
+    /// the queued frames but keeps other members' chunks, so their END waits until then.
+    pub fn end_retransmission(&mut self, me: MemberId, sender: MemberId, next: u64) {
+        if self.is_open() || sender == me {
+            self.queue.push_frame(Head::End { sender, next }.encode());
+        } else {
+            self.deferred_ends.insert(sender, next);
+        }
+    }
+
+    /// Handles a subscription: replays the chunks with that topic from number `since`, unless they were already
+    /// queued on this stream, and then queues the ack.
     ///
     /// # Errors
     /// [`Malformed`] if the peer has too many topics, or does not read its acks.
@@ -555,7 +605,6 @@ impl Link {
         if self.peer_topics.len() >= 2 * TOPICS_MAX || self.queue.frames >= QUEUED_ACKS_MAX {
             return Err(Malformed);
         }
-        self.repeated.clear();
         self.peer_topics.subscribe(topic, since);
         // Messages that were filtered out earlier may have the new topic, so report them now.
         self.send_skipped();
@@ -563,8 +612,10 @@ impl Link {
         // do not have the new topic.
         self.send_mark();
         for chunk in local.since(since).filter(|chunk| chunk.topics.contains(&topic)) {
-            let again = Some((topic, turn));
-            self.add(me, QueuedChunk { again, ..QueuedChunk::new(chunk, 0) }, bytes_max);
+            if !self.was_sent(chunk) && !self.replayed.contains(&chunk.name) {
+                let again = Some((topic, turn));
+                self.add(me, QueuedChunk { again, ..QueuedChunk::new(chunk, 0) }, bytes_max);
+            }
         }
         self.queue.push_frame(Head::Answered { topic, turn }.encode());
         Ok(())
@@ -578,7 +629,6 @@ impl Link {
         if self.peer_topics.len() + topics.len() > 2 * TOPICS_MAX {
             return Err(Malformed);
         }
-        self.repeated.clear();
         self.peer_topics.subscribe_many(topics);
         Ok(())
     }

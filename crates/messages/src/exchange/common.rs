@@ -19,7 +19,8 @@ use crate::settings::Settings;
 /// Kinds of direct message on a stream. An answer's kind is [`ANSWER`] plus its status, and 255 marks a
 /// message in datagram encoding.
 pub const REQUEST: u8 = 1;
-/// The requester has finished all requests with lower numbers, so their cached answers can be evicted.
+/// The requester has finished all requests with lower numbers, so their cached answers can be evicted. The
+/// payload can list [abandoned](super::abandoned) requests.
 pub const SETTLED: u8 = 2;
 /// The sender is leaving, but will still answer this request; the payload says within how many milliseconds.
 pub const STILL_RUNNING: u8 = 3;

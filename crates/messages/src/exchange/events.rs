@@ -54,6 +54,9 @@ pub enum ExchangeEvent<'a> {
     /// The request with this number has failed. It stays registered until the caller removes it by
     /// [`Messenger::end_request`](crate::Messenger::end_request).
     Failed { number: u64, why: FailureReason },
+    /// The requester of the inbound request with this ticket has stopped waiting. The request must still be
+    /// answered.
+    Abandoned { ticket: u64 },
 }
 
 /// An [`ExchangeEvent`] that arose during a call that cannot deliver events to the application. The next tick
@@ -66,6 +69,7 @@ pub enum DeferredEvent {
         outcome: ReceiveOutcome,
     },
     Failed(u64, FailureReason),
+    Abandoned(u64),
     RetryDue,
 }
 
@@ -73,6 +77,7 @@ impl DeferredEvent {
     pub fn exchange_event(&self) -> Option<ExchangeEvent<'_>> {
         match self {
             DeferredEvent::Failed(number, why) => Some(ExchangeEvent::Failed { number: *number, why: *why }),
+            DeferredEvent::Abandoned(ticket) => Some(ExchangeEvent::Abandoned { ticket: *ticket }),
             DeferredEvent::RetryDue => Some(ExchangeEvent::RetryDue),
             DeferredEvent::Reliable { from, encoded, outcome } => {
                 let envelope = RequestEnvelope::decode(encoded)?;

@@ -40,8 +40,11 @@ pub struct RequestEnvelope<'a> {
 }
 
 impl RequestEnvelope<'_> {
+    /// The encoded size without topic and payload.
+    pub const HEADER_BYTES: usize = 11;
+
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(11 + self.topic.len() + self.payload.len());
+        let mut out = Vec::with_capacity(Self::HEADER_BYTES + self.topic.len() + self.payload.len());
         out.u8(self.kind);
         out.put(&(self.number as f64).to_le_bytes());
         out.topic(self.topic);

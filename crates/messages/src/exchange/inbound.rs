@@ -1,7 +1,7 @@
 //! Inbound requests. Each runs at most once, however often it is retried: its number is remembered from its
 //! arrival, even if it is rejected, and its answer is cached for a while.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::common::{
     SharedState, transfer_allowance,
 };
 use super::dedup::DUPLICATE_DELAY_MAX;
-use super::events::status;
+use super::events::{DeferredEvent, status};
 use super::format::{REQUEST_TOPIC, RequestEnvelope, load_topic};
 use super::reliable::{IN_FLIGHT_MESSAGES_MAX, MessagePurpose, ReliableChannel};
 
@@ -52,8 +52,8 @@ impl Reply {
 }
 
 enum State {
-    /// The responder is still handling the request.
-    Running,
+    /// The responder is still handling the request. The number is its ticket.
+    Running(u64),
     /// The answer is cached. The number is its key in `InboundRequests::cache`.
     Cached(Reply, u64),
     /// The answer was evicted. The number is its key in `InboundRequests::evicted`.
@@ -88,6 +88,8 @@ pub struct InboundRequests {
     names: BTreeMap<Arc<str>, BTreeMap<u64, u64>>,
     requesters: BTreeMap<u64, Requester>,
     running: BTreeMap<u64, Request>,
+    /// The tickets in `running` whose requesters have stopped waiting.
+    abandoned: BTreeSet<u64>,
     /// The cached answers, oldest first, each with the time at which it was given.
     cache: BTreeMap<u64, (Mono, Request)>,
     cache_bytes: usize,
@@ -184,15 +186,21 @@ impl InboundRequests {
     }
 
     /// Frees the cached answers to a requester's requests with numbers lower than `below`, which it reports
-    /// as finished.
-    pub fn settle(&mut self, now: Mono, from: MemberId, name: &str, below: u64) {
+    /// as finished. Those that are still running count as abandoned.
+    pub fn settle(
+        &mut self,
+        now: Mono,
+        common: &mut SharedState,
+        (from, name): (MemberId, &str),
+        below: u64,
+    ) {
         let requester = self.requester_id(now, from, name, below);
         let Some(requester) = self.requesters.get_mut(&requester) else { return };
         requester.settled_below = requester.settled_below.max(below);
         let rest = requester.requests.split_off(&below);
         for entry in std::mem::replace(&mut requester.requests, rest).into_values() {
             match entry.state {
-                State::Running => {}
+                State::Running(ticket) => self.mark_abandoned(common, ticket),
                 State::Cached(reply, position) => {
                     self.cache_bytes -= reply.payload.len();
                     self.cache.remove(&position);
@@ -202,6 +210,42 @@ impl InboundRequests {
                 }
             }
         }
+    }
+
+    /// Records that a requester has stopped waiting for a request, which may not have arrived yet.
+    pub fn abandon(
+        &mut self,
+        now: Mono,
+        common: &mut SharedState,
+        (from, name): (MemberId, &str),
+        number: u64,
+    ) {
+        let id = self.requester_id(now, from, name, number);
+        let Some(requester) = self.requesters.get_mut(&id) else { return };
+        match requester.requests.get(&number) {
+            Some(&InboundRequest { state: State::Running(ticket), .. }) => {
+                self.mark_abandoned(common, ticket)
+            }
+            None if number >= requester.settled_below => {
+                // Record an answer, so that the request counts as a duplicate when it arrives.
+                let entry =
+                    InboundRequest { is_reliable: false, is_connectionless: false, state: State::Running(0) };
+                requester.requests.insert(number, entry);
+                self.cache_reply(now, (id, number), Reply::lost());
+            }
+            _ => {}
+        }
+    }
+
+    fn mark_abandoned(&mut self, common: &mut SharedState, ticket: u64) {
+        if self.abandoned.insert(ticket) {
+            common.push_action(Action::Defer(DeferredEvent::Abandoned(ticket)));
+        }
+    }
+
+    /// Whether the requester of a running request has stopped waiting.
+    pub fn is_abandoned(&self, ticket: u64) -> bool {
+        self.abandoned.contains(&ticket)
     }
 
     fn request_mut(&mut self, (requester, number): Request) -> Option<&mut InboundRequest> {
@@ -274,7 +318,7 @@ impl InboundRequests {
         let (request, is_dedup_disabled) = ((requester, number), self.is_dedup_disabled);
         if let Some(before) = self.request_mut(request).filter(|_| !is_dedup_disabled) {
             before.is_reliable |= is_reliable;
-            if let (State::Running, Some(timeout)) = (&before.state, leaves_in) {
+            if let (State::Running(_), Some(timeout)) = (&before.state, leaves_in) {
                 self.send_notice(now, (common, reliable), request, timeout);
             } else if !self.is_in_flight(now, common, request) {
                 self.send_reply(now, common, reliable, request);
@@ -291,7 +335,8 @@ impl InboundRequests {
         let ticket = self.next_id();
         let (is_leaving, is_full) = (leaves_in.is_some(), self.running.len() >= RUNNING_REQUESTS_MAX);
         if let Some(requester) = self.requesters.get_mut(&requester) {
-            let entry = InboundRequest { is_reliable, is_connectionless: is_reliable, state: State::Running };
+            let entry =
+                InboundRequest { is_reliable, is_connectionless: is_reliable, state: State::Running(ticket) };
             requester.requests.insert(number, entry);
         }
         if is_full {
@@ -323,8 +368,11 @@ impl InboundRequests {
         payload: &[u8],
     ) {
         let Some(request) = self.running.remove(&ticket) else { return };
-        // If the request is no longer tracked, its requester has stopped waiting, so the answer is dropped.
-        if self.request_mut(request).is_some() {
+        // If the request is abandoned or no longer tracked, its requester has stopped waiting, so the answer is
+        // dropped.
+        if self.abandoned.remove(&ticket) {
+            self.cache_reply(now, request, Reply::lost());
+        } else if self.request_mut(request).is_some() {
             self.cache_reply(now, request, Reply { status, load, payload: Arc::from(payload) });
             self.send_reply(now, common, reliable, request);
         }
@@ -359,7 +407,7 @@ impl InboundRequests {
         let Some(entry) = requester.requests.get(&request.1) else { return };
         let (to, number) = (requester.id, request.1);
         match &entry.state {
-            State::Running => {}
+            State::Running(_) => {}
             State::Cached(reply, _) if entry.is_reliable => {
                 let kind = ANSWER.saturating_add(reply.status);
                 let plain = RequestEnvelope { kind, number, topic: "", payload: &reply.payload };
@@ -442,8 +490,8 @@ impl InboundRequests {
     }
 }
 
-/// Repeats a leaving member's notice or rejection as a reliable message, which does not delay the leave.
-fn send_copy_by_datagram(
+/// Repeats a notice, or a leaving member's rejection, as a reliable message that does not delay a leave.
+pub(super) fn send_copy_by_datagram(
     now: Mono,
     (common, reliable): (&mut SharedState, &mut ReliableChannel),
     to: MemberId,

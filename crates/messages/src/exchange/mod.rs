@@ -8,6 +8,7 @@
 //! [`Exchange`] routes each input to one of its components. The [`Messenger`](crate::Messenger) carries out
 //! the resulting actions.
 
+mod abandoned;
 mod common;
 mod dedup;
 mod events;
@@ -35,6 +36,7 @@ use hearsay_proto::record::Record;
 use hearsay_proto::wire::{self, Decoded, Framing, Header, LEAVING_QUERIES_MAX, Message};
 
 use crate::settings::Settings;
+use abandoned::AbandonedRequests;
 use common::{ANSWER, LEAVE_GRACE_DELAY, SETTLED, STILL_RUNNING, SharedState};
 pub use common::{Action, REQUEST};
 use dedup::DedupVerdict;
@@ -57,6 +59,7 @@ pub struct Exchange {
     pub common: SharedState,
     pub reliable: ReliableChannel,
     pub outbound: OutboundRequests,
+    abandoned: AbandonedRequests,
     pub inbound: InboundRequests,
     pub queries: Queries,
     pub leaving: LeaveTracker,
@@ -85,6 +88,7 @@ impl Exchange {
                 settings.skips_message_dedup,
             ),
             outbound,
+            abandoned: AbandonedRequests::default(),
             inbound: InboundRequests::new(settings.skips_request_dedup),
             queries: Queries::new(query, rng),
             leaving: LeaveTracker::default(),
@@ -109,13 +113,14 @@ impl Exchange {
 
     /// When [`Exchange::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
-        let requests = self.outbound.deadline().min(self.inbound.deadline());
+        let requests = self.outbound.deadline().min(self.inbound.deadline()).min(self.abandoned.deadline());
         requests.min(self.queries.deadline()).min(self.reliable.deadline()).min(self.leaving.deadline())
     }
 
     /// Runs the retries and timeouts that are due, and evicts expired answers.
     pub fn handle_timeout(&mut self, now: Mono) {
         self.outbound.handle_timeout(now, &mut self.common);
+        self.abandoned.handle_timeout(now, &mut self.common, &mut self.reliable);
         self.inbound.handle_timeout(now, &mut self.common);
         let mut is_overdue = self.queries.handle_timeout(now);
         while let Some((number, purpose)) = self.reliable.next_timed_out(now, &mut self.common) {
@@ -141,6 +146,15 @@ impl Exchange {
             self.fail_pending_calls(now, id, now);
         }
         self.outbound.retry(now, &mut self.common, &mut self.reliable);
+    }
+
+    /// Removes an outbound request, and reports to its responder that the caller has stopped waiting.
+    pub fn abandon_request(&mut self, now: Mono, number: u64) {
+        if let Some(to) = self.outbound.target(number) {
+            self.abandoned.add(to, number);
+            self.abandoned.handle_timeout(now, &mut self.common, &mut self.reliable);
+        }
+        self.outbound.end(number, &mut self.reliable);
     }
 
     /// Sends a reliable message for the application, and returns its number. [`Event::DirectEnded`] reports
@@ -353,7 +367,13 @@ impl Exchange {
                 );
                 return ticket.map_or(ReceiveOutcome::Nothing, ReceiveOutcome::Request);
             }
-            SETTLED => self.inbound.settle(now, from, name, number),
+            SETTLED => match abandoned::decode(number, payload) {
+                Some(abandoned) => {
+                    self.inbound.settle(now, common, (from, name), number);
+                    abandoned.for_each(|number| self.inbound.abandon(now, common, (from, name), number));
+                }
+                None => common.metrics.malformed += 1,
+            },
             STILL_RUNNING => {
                 if let Ok(ms) = payload.try_into() {
                     let time = Duration::from_millis(u64::from(u32::from_le_bytes(ms)));

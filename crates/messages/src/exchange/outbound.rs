@@ -176,6 +176,11 @@ impl OutboundRequests {
         self.update(number, |request| request.is_connectionless = true);
     }
 
+    /// The requested member of a pending request, unless that is this member.
+    pub fn target(&self, number: u64) -> Option<MemberId> {
+        self.pending.get(&number)?.to
+    }
+
     /// Removes a request, and cancels its retry.
     pub fn end(&mut self, number: u64, reliable: &mut ReliableChannel) {
         let Some(request) = self.pending.remove(&number) else { return };

@@ -55,8 +55,8 @@ pub enum MessagePurpose {
     /// As `Request` and `Answer`, but a message that fits in a datagram opens no stream.
     ConnectionlessRequest(u64),
     ConnectionlessAnswer(Request),
-    /// A leaving member's rejection of a request, or its notice that it will still answer. It never uses the
-    /// stream, which has its own copy. The result is ignored.
+    /// A leaving member's rejection of a request, its notice that it will still answer, or a caller's notice of
+    /// abandoned requests. It never uses the stream, which has its own copy. The result is ignored.
     Notice,
 }
 

@@ -123,6 +123,47 @@ fn messages(exchange: &mut Exchange) -> Vec<(u64, u8)> {
     poll(exchange).directs.into_iter().map(|(kind, number, _)| (number, kind - ANSWER)).collect()
 }
 
+fn receive_notice(exchange: &mut Exchange, number: u64, payload: &[u8]) {
+    exchange.handle_direct(Mono(0), (MemberId(1), "a"), (SETTLED, number), "", payload, true);
+}
+
+#[test]
+fn abandoned_request_does_not_start_and_a_running_one_is_not_answered() {
+    let (mut b, now) = (exchange(), Mono(0));
+    let [settled, running, patient] = [1, 5, 6].map(|number| receive_request(&mut b, now, number).unwrap());
+    receive_notice(&mut b, 0, &[5_u32.to_le_bytes(), 8_u32.to_le_bytes()].concat());
+    receive_notice(&mut b, 2, &[]);
+    assert_eq!([settled, running, patient].map(|ticket| b.inbound.is_abandoned(ticket)), [true, true, false]);
+    assert_eq!(std::iter::from_fn(|| b.poll()).count(), 2);
+    for ticket in [settled, running, patient] {
+        answer(&mut b, now, ticket, (status::OK, 0), b"x");
+    }
+    assert_eq!((messages(&mut b), b.inbound.is_abandoned(running)), (vec![(6, status::OK)], false));
+    assert_eq!([7, 8, 9].map(|number| receive_request(&mut b, now, number).is_some()), [true, false, true]);
+}
+
+#[test]
+fn malformed_notice_abandons_nothing() {
+    for (number, payload) in [(0, vec![0; 5]), (0, vec![0; 4_000]), (u64::MAX, vec![0; 4])] {
+        let mut b = exchange();
+        receive_notice(&mut b, number, &payload);
+        assert!(receive_request(&mut b, Mono(0), 0).is_some());
+    }
+}
+
+#[test]
+fn burst_of_abandoned_requests_is_reported_in_few_notices() {
+    let (mut a, now) = (exchange(), Mono(0));
+    for _ in 0..401 {
+        let number = request(&mut a, now, 2, SECOND);
+        a.abandon_request(now, number);
+    }
+    a.handle_timeout(a.deadline());
+    let sent = poll(&mut a);
+    let counts: Vec<usize> = sent.directs.iter().map(|(_, _, payload)| payload.len() / 4).collect();
+    assert_eq!((counts, sent.seqs.len()), (vec![1, 200, 200], 3));
+}
+
 #[test]
 fn rejected_or_settled_request_never_runs() {
     let (mut b, now) = (exchange(), Mono(0));
@@ -132,10 +173,10 @@ fn rejected_or_settled_request_never_runs() {
     answer(&mut b, now, ticket, (status::OK, 0), b"x");
     assert_eq!(receive_request(&mut b, now, 5), None);
     assert_eq!(messages(&mut b), [(5, status::OK), (5, status::OK)]);
-    b.inbound.settle(now, MemberId(1), "a", 5);
+    b.inbound.settle(now, &mut b.common, (MemberId(1), "a"), 5);
     assert_eq!((receive_request(&mut b, now, 4), receive_request(&mut b, now, 5)), (None, None));
     assert_eq!(messages(&mut b), [(4, status::LOST), (5, status::OK)]);
-    b.inbound.settle(now, MemberId(1), "a", 6);
+    b.inbound.settle(now, &mut b.common, (MemberId(1), "a"), 6);
     assert_eq!(receive_request(&mut b, now, 5), None);
     assert!(!b.leave(now, SECOND));
     assert_eq!((receive_request(&mut b, now, 7), receive_request(&mut b, now, 7)), (None, None));
@@ -162,7 +203,7 @@ fn a_leaving_member_rejects_a_request_even_if_its_stream_delivers_nothing() {
 #[test]
 fn request_numbers_can_be_reused_after_the_requester_expires() {
     let (mut b, now) = (exchange(), Mono(0));
-    b.inbound.settle(now, MemberId(1), "a", 9);
+    b.inbound.settle(now, &mut b.common, (MemberId(1), "a"), 9);
     assert_eq!(receive_request(&mut b, now + SECOND * 1_200, 5), None, "this may be a late copy");
     assert!(receive_request(&mut b, now + SECOND * 5_000, 5).is_some());
 }
@@ -227,7 +268,7 @@ fn evicted_sender_is_reported_while_its_duplicates_may_arrive() {
     let reached = |age: Duration| {
         let mut b = exchange();
         for id in 10..10 + 16_384 {
-            b.inbound.settle(Mono(0), MemberId(id), &format!("m{id}"), 1);
+            b.inbound.settle(Mono(0), &mut b.common, (MemberId(id), &format!("m{id}")), 1);
             b.reliable.deduplicate(Mono(0), &mut b.common, MemberId(id), 1);
         }
         assert!(b.common.reached_limits.is_empty());
@@ -446,7 +487,7 @@ fn requester_sends_settled_after_many_answers() {
     // One long answer counts as many short ones.
     a.handle_direct(now, (MemberId(2), "b"), (ANSWER, open), "", &vec![0; 1 << 20], false);
     assert_eq!(poll(&mut a).directs, [(SETTLED, open + 65, Arc::default())]);
-    b.inbound.settle(now, MemberId(1), "a", open + 65);
+    b.inbound.settle(now, &mut b.common, (MemberId(1), "a"), open + 65);
     assert_eq!(b.inbound.cache_size(), (0, 0));
 }
 
@@ -548,7 +589,9 @@ impl Net {
                 answer(&mut self.members[n], self.now, ticket, (status::OK, 0), payload);
             }
             ExchangeEvent::Answered { payload, .. } => self.answered[n].push(payload.to_vec()),
-            ExchangeEvent::Failed { .. } | ExchangeEvent::RetryDue => panic!("unexpected timeout"),
+            ExchangeEvent::Failed { .. } | ExchangeEvent::Abandoned { .. } | ExchangeEvent::RetryDue => {
+                panic!("unexpected timeout")
+            }
         }
     }
 

@@ -8,5 +8,5 @@ mod retained;
 
 pub use announce::{Announcer, CatchUp};
 pub use local::LocalLog;
-pub use remote::{OUT_OF_ORDER_BYTES_MAX, REPAIR_RETRY_DELAY, RemoteLog, RemoteLogs};
+pub use remote::{OUT_OF_ORDER_BYTES_MAX, REPAIR_RETRY_DELAY, RemoteLog, RemoteLogs, RepairRequest};
 pub use retained::RetainedChunks;

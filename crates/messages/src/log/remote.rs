@@ -31,6 +31,25 @@ const REPAIR_BACKOFF: Backoff = Backoff::with_doublings(REPAIR_RETRY_DELAY, 4);
 const GAP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many peers must respond that they lack the missing messages too, before these are given up as lost.
 const REFUSALS_NEEDED: usize = 8;
+/// The limit of a request whose response may turn out to be redundant.
+const SMALL_REQUEST_BYTES: u64 = 128 << 10;
+/// For this time after a gap is detected, the sender's stream may still resume and bring the same messages, so
+/// all requests are small.
+const RECONNECT_DELAY: Duration = Duration::from_secs(5);
+
+/// A request for missing messages.
+#[derive(Clone, Copy, Debug)]
+pub struct RepairRequest {
+    pub to: MemberId,
+    /// The first requested number; `None` if this member does not know where to start reading.
+    pub next: Option<u64>,
+    /// 0 for no limit.
+    pub bytes_max: u64,
+}
+
+fn refusals_needed(ring: &Ring) -> usize {
+    REFUSALS_NEEDED.min(ring.others().len()).max(1)
+}
 
 /// The repair state for missing messages of one sender. A gap is detected when later chunks arrive, or a peer
 /// announces a higher position.
@@ -48,6 +67,10 @@ struct Gap {
     /// When the log last advanced, and since when it has had gaps.
     progress_at: Mono,
     opened_at: Mono,
+    /// The latest request, until its response is complete.
+    unanswered: Option<RepairRequest>,
+    /// The peer that has just supplied a part of the messages, and is asked for the rest.
+    supplier: Option<MemberId>,
 }
 
 impl Gap {
@@ -61,7 +84,14 @@ impl Gap {
             denied: false,
             progress_at: now,
             opened_at: now,
+            unanswered: None,
+            supplier: None,
         }
+    }
+
+    /// The same gap with fresh timers and counts.
+    fn restarted(self, now: Mono, wait: Duration, holder: MemberId) -> Gap {
+        Gap { opened_at: self.opened_at, unanswered: self.unanswered, ..Gap::new(now, wait, holder) }
     }
 
     /// Chooses the peer to ask next for the missing messages. The order is: the sender's backup replicas, a
@@ -100,8 +130,6 @@ pub struct RemoteLog {
     /// up to it count as missing only once that stream closes. Otherwise a slow reader would request repairs
     /// constantly.
     pub deferred_end: u64,
-    /// Number of chunks that arrived after later ones.
-    pub late: u64,
     gap: Option<Gap>,
     /// Whether the sender has left.
     pub has_left: bool,
@@ -190,16 +218,33 @@ impl RemoteLog {
         !self.early.contains_key(&name.first) && self.retained.lacks(name.first)
     }
 
-    /// Records that a peer could not supply the missing messages. `denied` is true if that peer is the log's
-    /// sender. The next peer is asked without delay, until `others` peers have been tried.
-    pub fn record_refusal(&mut self, now: Mono, denied: bool, others: usize) {
-        if let Some(gap) = &mut self.gap {
+    /// Records that `peer` has sent all that it will send for a request from number `requested`.
+    ///
+    /// If that has not advanced the log, the next peer is asked without delay, until `others` peers have been
+    /// tried. `is_sender` is true if `peer` is the log's sender. Returns true if the log has advanced, and `peer`
+    /// is due to be asked for the rest.
+    pub fn record_response(
+        &mut self,
+        now: Mono,
+        (peer, is_sender): (MemberId, bool),
+        requested: u64,
+        others: usize,
+    ) -> bool {
+        let Some(gap) = &mut self.gap else { return false };
+        let answered =
+            gap.unanswered.take_if(|asked| asked.to == peer && asked.next.unwrap_or(0) == requested);
+        if self.next.unwrap_or(0) == requested {
             gap.refused += 1;
-            gap.denied |= denied;
+            gap.denied |= is_sender;
             if gap.refused <= others {
                 gap.request_at = now;
             }
+            return false;
         }
+        if answered.is_some() {
+            (gap.supplier, gap.request_at) = (Some(peer), now);
+        }
+        answered.is_some()
     }
 
     /// Records the end of a log that this member first heard of after its sender had left. All its messages
@@ -354,11 +399,7 @@ impl RemoteLogs {
     pub fn retry_gaps(&mut self, now: Mono, holder: MemberId) {
         for sender in &self.gaps {
             if let Some(gap) = self.logs.get_mut(sender).and_then(|log| log.gap.as_mut()) {
-                *gap = Gap {
-                    progress_at: gap.progress_at,
-                    opened_at: gap.opened_at,
-                    ..Gap::new(now, REPAIR_DELAY, holder)
-                };
+                *gap = Gap { progress_at: gap.progress_at, ..gap.restarted(now, REPAIR_DELAY, holder) };
             }
         }
     }
@@ -370,20 +411,35 @@ impl RemoteLogs {
         self.gaps.iter().filter_map(is_due)
     }
 
-    /// Prepares the next request for missing messages of `sender`, and schedules the one after it. Returns
-    /// the peer to ask, and the first message number to request.
-    pub fn request_repair(
-        &mut self,
-        now: Mono,
-        sender: MemberId,
-        ring: &Ring,
-    ) -> Option<(MemberId, Option<u64>)> {
+    /// The peer that has not completed its response to the latest request for messages of `sender`.
+    pub fn awaited_peer(&self, sender: MemberId) -> Option<MemberId> {
+        Some(self.get(sender)?.gap?.unanswered?.to)
+    }
+
+    /// Postpones the next request for messages of `sender`, because they seem to be on their way.
+    pub fn postpone_repair(&mut self, now: Mono, sender: MemberId) {
+        if let Some(gap) = self.logs.get_mut(&sender).and_then(|log| log.gap.as_mut()) {
+            gap.request_at = now + REPAIR_RETRY_DELAY;
+        }
+    }
+
+    /// Prepares the next request for missing messages of `sender`, and schedules the one after it.
+    ///
+    /// A peer that seems silent may only be slow, so a request is small until the peer has responded. Once
+    /// enough peers lack the first missing message, the limit would only delay the messages behind it.
+    pub fn request_repair(&mut self, now: Mono, sender: MemberId, ring: &Ring) -> Option<RepairRequest> {
         let log = self.logs.get_mut(&sender)?;
         let gap = log.gap.as_mut()?;
         let delay = REPAIR_BACKOFF.delay(u32::try_from(gap.requests / 8).unwrap_or(u32::MAX));
         gap.request_at = now + self.round_trip.timeout(delay, 1);
-        gap.requests += 1;
-        Some((gap.next_peer_to_ask(sender, ring, log.next.is_none())?, log.next))
+        let supplier = gap.supplier.take().filter(|peer| ring.has(*peer));
+        gap.requests += usize::from(supplier.is_none());
+        let to = supplier.or_else(|| gap.next_peer_to_ask(sender, ring, log.next.is_none()))?;
+        let is_proven = supplier.is_some() && gap.opened_at + RECONNECT_DELAY <= now;
+        let bytes_max =
+            if is_proven || gap.refused >= refusals_needed(ring) { 0 } else { SMALL_REQUEST_BYTES };
+        gap.unanswered = Some(RepairRequest { to, next: log.next, bytes_max });
+        gap.unanswered
     }
 
     /// Returns the senders whose first buffered chunk can now be delivered, and the senders whose gaps should
@@ -397,7 +453,7 @@ impl RemoteLogs {
         retention: Duration,
         ring: &Ring,
     ) -> (Vec<MemberId>, Vec<MemberId>) {
-        let enough = REFUSALS_NEEDED.min(ring.others().len()).max(1);
+        let enough = refusals_needed(ring);
         let is_over = |id: &MemberId, log: &RemoteLog| {
             let Some(gap) = log.gap.filter(|gap| gap.skip_at <= now) else { return false };
             let first =
@@ -422,7 +478,7 @@ impl RemoteLogs {
             self.gaps.remove(&sender);
         } else {
             let wait = self.round_trip.timeout(REPAIR_RETRY_DELAY, 1);
-            log.gap = Some(Gap { opened_at: gap.opened_at, ..Gap::new(now, wait, gap.holder) });
+            log.gap = Some(gap.restarted(now, wait, gap.holder));
         }
     }
 
@@ -439,10 +495,9 @@ impl RemoteLogs {
     pub fn retain(&mut self, chunk: Arc<Chunk>, bytes_max: usize) {
         let (order_key, bytes) = (order_key(&chunk), chunk.sealed.len());
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return };
-        if let Some(is_late) = log.retained.put(chunk) {
+        if log.retained.put(chunk) {
             self.bytes += bytes;
             self.order.insert(order_key);
-            log.late += u64::from(is_late);
         }
         while self.bytes > bytes_max && self.drop_oldest() {}
     }
@@ -470,7 +525,6 @@ impl RemoteLogs {
     pub fn put_out_of_order(&mut self, base: u64, chunk: Arc<Chunk>) -> bool {
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return false };
         let first = chunk.name.first;
-        log.late += u64::from(log.early.last_key_value().is_some_and(|(last, _)| first < *last));
         let (known_base, known) = log.early.remove(&first).unzip();
         let base = base.min(known_base.unwrap_or(base));
         self.out_of_order_bytes -= known.as_ref().map_or(0, |known| known.sealed.len());

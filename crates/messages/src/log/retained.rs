@@ -109,12 +109,11 @@ impl RetainedChunks {
         }
     }
 
-    /// Retains a chunk. Returns whether it arrived out of order; `None` if it is already retained.
-    pub fn put(&mut self, chunk: Arc<Chunk>) -> Option<bool> {
-        let at = self.chunk_index(chunk.name.first).err()?;
-        let is_late = at < self.chunks.len();
+    /// Retains a chunk. Returns false if it is already retained.
+    pub fn put(&mut self, chunk: Arc<Chunk>) -> bool {
+        let Err(at) = self.chunk_index(chunk.name.first) else { return false };
         self.chunks.insert(at, chunk);
-        Some(is_late)
+        true
     }
 
     /// Evicts the chunk that starts at `first`, and returns its length in bytes.

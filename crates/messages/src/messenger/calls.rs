@@ -226,6 +226,21 @@ impl Messenger {
         self.exchange.outbound.end(number, &mut self.exchange.reliable);
     }
 
+    /// As [`Messenger::end_request`], and asks the requested member, if it is live, not to start the request.
+    pub fn abandon_request(&mut self, now: Mono, number: u64) {
+        if !self.exchange.outbound.target(number).is_some_and(|to| self.ring.has(to)) {
+            return self.end_request(number);
+        }
+        self.exchange.abandon_request(now, number);
+        self.run_exchange_actions(now);
+    }
+
+    /// Whether the requester of the `ExchangeEvent::Request` with this ticket has stopped waiting. This is true
+    /// before `ExchangeEvent::Abandoned` is delivered, and until the request is answered.
+    pub fn is_abandoned(&self, ticket: u64) -> bool {
+        self.exchange.inbound.is_abandoned(ticket)
+    }
+
     /// Retries unanswered requests, and fails the calls that have timed out or whose member has left
     /// without answering. Call it after `ExchangeEvent::RetryDue`.
     pub fn repeat_requests(&mut self, now: Mono) {

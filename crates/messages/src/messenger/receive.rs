@@ -17,6 +17,7 @@ use crate::host::{Delivery, MessengerAction, Sink};
 use crate::incoming::IncomingStream;
 use crate::log::OUT_OF_ORDER_BYTES_MAX;
 use crate::skipped::SkippedRange;
+use crate::transfer::Transfer;
 
 /// How far a chunk may exceed the maximum payload size. This leaves room for earlier messages in the chunk,
 /// the topic, the sender's name and the authentication tag.
@@ -90,7 +91,11 @@ impl Messenger {
             Head::Chunk(head) => {
                 let bytes = head.bytes as usize;
                 let fits = bytes <= self.settings.payload_bytes_max + CHUNK_OVERHEAD_BYTES;
-                return if fits { Ok(Some(Announced { bytes, head })) } else { Err(Malformed) };
+                if !fits {
+                    return Err(Malformed);
+                }
+                self.track_transfer(now, from, &head);
+                return Ok(Some(Announced { bytes, head }));
             }
             Head::Direct { name, kind, number, topic, payload } => {
                 self.metrics.directs_received += 1;
@@ -120,6 +125,7 @@ impl Messenger {
                 }
             }
             Head::Mark { base, until } => {
+                self.finish_transfer(from);
                 let next = self.remote.get_or_create(now, from).next;
                 if next.is_none_or(|next| next >= until) {
                     return Ok(None);
@@ -143,9 +149,10 @@ impl Messenger {
                 }
             }
             Head::End { sender, next } => {
-                let log = self.remote.get_mut(sender).filter(|log| log.next.unwrap_or(0) == next);
-                if let Some(log) = log {
-                    log.record_refusal(now, sender == from, self.ring.others().len());
+                self.finish_transfer(from);
+                if let Some(log) = self.remote.get_mut(sender) {
+                    self.urgent |=
+                        log.record_response(now, (from, sender == from), next, self.ring.others().len());
                 }
             }
             Head::Answered { topic, turn } => {
@@ -164,6 +171,35 @@ impl Messenger {
         Ok(None)
     }
 
+    /// Records that a chunk has begun to arrive. If it follows missing messages, the stream will not bring them.
+    fn track_transfer(&mut self, now: Mono, from: MemberId, head: &ChunkHead) {
+        let is_in_order = self.trusted_base(from, head) <= self.remote.next(head.name.sender).unwrap_or(0);
+        if let Some(IncomingStream { transfer, .. }) = self.incoming.get_mut(&from) {
+            *transfer = is_in_order.then(|| Transfer::with_next_chunk(*transfer, now, head.name.sender));
+        }
+    }
+
+    /// Records that `from` has no further chunks queued for its current transfer.
+    fn finish_transfer(&mut self, from: MemberId) {
+        if let Some(incoming) = self.incoming.get_mut(&from) {
+            incoming.transfer = None;
+        }
+    }
+
+    /// Records that the first `bytes` of the chunk that `from` announced last have arrived. On a slow link, one
+    /// chunk can take longer than the delay between two requests for it.
+    pub fn handle_partial_chunk(&mut self, now: Mono, from: MemberId, bytes: usize) {
+        if let Some(transfer) = self.incoming.get_mut(&from).and_then(|incoming| incoming.transfer.as_mut()) {
+            transfer.advance(now, bytes);
+        }
+    }
+
+    /// The position that a log must reach before this chunk can be delivered. The peer's claim that it filtered
+    /// out the messages in between counts only if it knows all of this member's subscriptions.
+    fn trusted_base(&self, from: MemberId, head: &ChunkHead) -> u64 {
+        if self.knows_all_topics(from) { claimed_base(head) } else { head.name.first }
+    }
+
     /// Handles the chunk that follows a frame.
     ///
     /// # Errors
@@ -178,6 +214,7 @@ impl Messenger {
         sink: &mut dyn Sink,
     ) -> Result<(), Malformed> {
         let sealed = sealed.into();
+        self.handle_partial_chunk(now, from, sealed.len());
         let ChunkHead { name, again, span, .. } = announced.head;
         let log = self.remote.get(name.sender);
         let is_read = log.is_some_and(|log| log.next >= Some(name.end()));
@@ -220,10 +257,7 @@ impl Messenger {
             return Ok(());
         }
         self.metrics.chunks_received += 1;
-        // The sender filtered out the messages between `base` and the chunk. Trust that only if the sender
-        // knows all of this member's subscriptions. A replay says nothing about the preceding messages.
-        let claimed_base = if again.is_some() { name.first } else { announced.head.base.min(name.first) };
-        let base = if self.knows_all_topics(from) { claimed_base } else { name.first };
+        let base = self.trusted_base(from, &announced.head);
         let next = next.filter(|next| base <= *next);
         let to = &mut Delivery { now, seal, sink };
         if let Some(next) = next {
@@ -232,7 +266,7 @@ impl Messenger {
         // The messages are no longer borrowed, so an owned buffer need not be copied.
         let chunk = retained.unwrap_or_else(|| chunk(sealed.into_owned(), topics));
         if next.is_none() {
-            if from != name.sender || !self.hold(now, from, claimed_base..name.end()) {
+            if from != name.sender || !self.hold(now, from, claimed_base(&announced.head)..name.end()) {
                 self.remote.record_gap(now, name.sender, from, 0, Duration::ZERO);
             }
             return self.buffer_out_of_order(base, chunk, to);
@@ -392,6 +426,12 @@ impl Messenger {
     pub(super) fn is_streaming_from(&self, now: Mono, id: MemberId) -> bool {
         self.is_direct() && self.incoming.get(&id).is_some_and(|incoming| incoming.is_active(now))
     }
+}
+
+/// The number from which a peer claims to have filtered out the messages before a chunk. A replay says nothing
+/// about the preceding messages.
+fn claimed_base(head: &ChunkHead) -> u64 {
+    if head.again.is_some() { head.name.first } else { head.base.min(head.name.first) }
 }
 
 /// The hashes of the topics in a chunk.

@@ -2,6 +2,7 @@
 //! they lack (REPEAT).
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -13,12 +14,14 @@ use crate::chunk::Malformed;
 use crate::frames::{ALL_SENDERS, DatagramMessage, Head, POSITIONS_PER_DATAGRAM_MAX};
 use crate::host::{Delivery, MessengerAction};
 use crate::incoming::SILENCE_TIMEOUT;
-use crate::link::Link;
-use crate::log::{Announcer, CatchUp, REPAIR_RETRY_DELAY, RemoteLog};
+use crate::link::{Link, Retransmission};
+use crate::log::{Announcer, CatchUp, REPAIR_RETRY_DELAY, RemoteLog, RepairRequest};
 
 /// Time for the stream of a departed member to deliver missing messages, before they are requested from
 /// others.
 const LEFT_STREAM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Chunks that are evicted within this time are retransmitted regardless of the requester's limit.
+const EVICTION_MARGIN: Duration = Duration::from_secs(10);
 
 impl Messenger {
     /// Helps a member that has joined or returned to find the broadcasts that it missed during its uptime
@@ -65,7 +68,11 @@ impl Messenger {
         if wants_reply {
             self.send_datagram(
                 to,
-                &DatagramMessage::Repeat { sender: ALL_SENDERS, next: Some(self.uptime_ms(now)), unused: 0 },
+                &DatagramMessage::Repeat {
+                    sender: ALL_SENDERS,
+                    next: Some(self.uptime_ms(now)),
+                    bytes_max: 0,
+                },
             );
         }
         if own {
@@ -171,8 +178,8 @@ impl Messenger {
                 let own = self.has_unannounced_tail(now, age);
                 self.send_catch_up(now, CatchUp { to: from, age, own, others: true, wants_reply: false });
             }
-            DatagramMessage::Repeat { sender, next, .. } => {
-                self.handle_retransmit_request(now, from, sender, next)
+            DatagramMessage::Repeat { sender, next, bytes_max } => {
+                self.handle_retransmit_request(now, from, sender, next, bytes_max)
             }
         }
     }
@@ -247,13 +254,15 @@ impl Messenger {
     }
 
     /// Handles a peer's request to retransmit the log of `sender`, which may be this member, from number
-    /// `next` on. `next` is `None` if the peer has no position in that log yet.
+    /// `next` on. `next` is `None` if the peer has no position in that log yet. `bytes_max` is the peer's limit,
+    /// or 0 for none.
     pub(super) fn handle_retransmit_request(
         &mut self,
         now: Mono,
         to: MemberId,
         sender: MemberId,
         next: Option<u64>,
+        bytes_max: u64,
     ) {
         let theirs = self.remote.get(sender).filter(|log| sender != self.me && log.next.is_some());
         if self.links.get(&to).is_some_and(Link::is_behind) || theirs.is_none() && sender != self.me {
@@ -277,12 +286,16 @@ impl Messenger {
         // In a cluster with relays, only the sender's backup replicas get all chunks. Other members get only
         // the topics that they subscribe to.
         let all = self.ring.is_direct() || self.ring.backups(sender).any(|backup| backup == to);
-        let (from, max) = (next.unwrap_or(first), self.settings.queue_bytes_max);
+        let age_max = self.settings.retention.saturating_sub(EVICTION_MARGIN);
+        let expiring_before =
+            Mono(now.0.saturating_sub(u64::try_from(age_max.as_nanos()).unwrap_or(u64::MAX)));
+        let request = Retransmission { sender, next: next.unwrap_or(first), bytes_max, expiring_before };
+        let max = self.settings.queue_bytes_max;
         self.metrics.chunks_repeated += match theirs {
-            Some(log) => link.retransmit(self.me, (sender, from, log.late), log.chunks(), all, max),
-            None => link.retransmit(self.me, (sender, from, 0), self.local.retained.iter(), all, max),
+            Some(log) => link.retransmit(self.me, &request, log.chunks(), all, max),
+            None => link.retransmit(self.me, &request, self.local.retained.iter(), all, max),
         };
-        link.queue.push_frame(Head::End { sender, next: next.unwrap_or(0) }.encode());
+        link.end_retransmission(self.me, sender, next.unwrap_or(0));
         self.wake(to);
     }
 
@@ -298,12 +311,39 @@ impl Messenger {
             .filter(|id| !may_still_arrive(id))
             .take(POSITIONS_PER_DATAGRAM_MAX)
             .collect();
+        if due.is_empty() {
+            return;
+        }
+        let arriving = self.gaps_being_filled(now);
         for sender in due {
-            if let Some((to, next)) = self.remote.request_repair(now, sender, &self.ring) {
+            if arriving.contains(&sender) {
+                self.remote.postpone_repair(now, sender);
+            } else if let Some(RepairRequest { to, next, bytes_max }) =
+                self.remote.request_repair(now, sender, &self.ring)
+            {
                 self.metrics.asked += 1;
-                self.send_datagram(to, &DatagramMessage::Repeat { sender, next, unused: 0 });
+                self.send_datagram(to, &DatagramMessage::Repeat { sender, next, bytes_max });
             }
         }
+    }
+
+    /// The senders whose missing messages are arriving from a live peer, or were requested from a peer that is
+    /// still sending its response to another request.
+    fn gaps_being_filled(&self, now: Mono) -> BTreeSet<MemberId> {
+        let (mut logs, mut responding) = (BTreeSet::new(), BTreeSet::new());
+        for (&peer, incoming) in &self.incoming {
+            let Some(transfer) = incoming.transfer else { continue };
+            let is_filling =
+                self.remote.gap_since(transfer.log).is_some_and(|since| transfer.is_filling(now, since));
+            if is_filling && self.ring.has(peer) {
+                logs.insert(transfer.log);
+                responding.extend(self.remote.awaited_peer(transfer.log).filter(|awaited| *awaited == peer));
+            }
+        }
+        let is_queued =
+            |log: &&MemberId| self.remote.awaited_peer(**log).is_some_and(|peer| responding.contains(&peer));
+        logs.extend(self.remote.gaps.iter().filter(is_queued));
+        logs
     }
 
     /// Gives up on missing messages that no peer has supplied in time, and delivers the chunks buffered after

@@ -83,7 +83,7 @@ impl Messenger {
         let from = link.resume(self.me, &self.local, next, started_at, direct, is_backup);
         self.backfill(to, Some(from));
         let deferred = self.links.get_mut(&to).map(Link::take_deferred_repairs).unwrap_or_default();
-        deferred.into_iter().for_each(|sender| self.handle_retransmit_request(now, to, sender, None));
+        deferred.into_iter().for_each(|sender| self.handle_retransmit_request(now, to, sender, None, 0));
         self.wake(to);
         self.update_backlog();
         Ok(())

@@ -1,5 +1,7 @@
 //! Broadcast delivery, repair and loss reporting during crashes, leaves, partitions and stalled streams.
 
+mod slow_link;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;

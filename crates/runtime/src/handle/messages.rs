@@ -149,6 +149,11 @@ impl Handle {
         })?
     }
 
+    /// Calls `Messenger::is_abandoned` without the follow-up work of a change, because it runs for every request.
+    pub fn is_abandoned(&self, ticket: u64) -> bool {
+        self.messages.is_abandoned(ticket)
+    }
+
     /// Handles bytes from a stream that the listener took over with
     /// [`Listener::adopt`](crate::Listener::adopt). Returns false if the bytes are malformed, and the
     /// listener must then close the stream.

@@ -104,6 +104,11 @@ impl FrameParser {
         Ok(())
     }
 
+    /// How many bytes of an incomplete chunk have arrived; `None` if no chunk is due.
+    pub(crate) fn partial_chunk_bytes(&self) -> Option<usize> {
+        self.chunk.map(|_| self.rest.len())
+    }
+
     /// Decrypts a frame, and returns it without its header and digest.
     fn open(&mut self, sealer: &Sealer, sealed: &[u8]) -> Result<&[u8], DropCause> {
         self.frame.clear();

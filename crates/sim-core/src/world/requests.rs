@@ -23,6 +23,8 @@ pub enum RequestEvent {
     Answered { number: u64, status: u8, payload: Vec<u8> },
     /// A request has ended without an answer.
     Ended { number: u64, why: FailureReason },
+    /// The caller of the request that [`RequestEvent::Run`] started has stopped waiting.
+    Abandoned { run: u64 },
 }
 
 impl From<ExchangeEvent<'_>> for RequestEvent {
@@ -34,6 +36,7 @@ impl From<ExchangeEvent<'_>> for RequestEvent {
             ExchangeEvent::Answered { number, status, payload, .. } => {
                 RequestEvent::Answered { number, status, payload: payload.to_vec() }
             }
+            ExchangeEvent::Abandoned { ticket: run } => RequestEvent::Abandoned { run },
             ExchangeEvent::RetryDue => RequestEvent::Silent,
             ExchangeEvent::Failed { number, why } => RequestEvent::Ended { number, why },
         }
@@ -117,6 +120,11 @@ impl World {
     /// Ends a request for which the host waits no longer.
     pub fn end_request(&mut self, host: usize, number: u64) {
         self.lock_messenger(host, |messenger, _| messenger.end_request(number));
+    }
+
+    /// As [`World::end_request`], and asks the responder not to start the request.
+    pub fn abandon_request(&mut self, host: usize, number: u64) {
+        self.lock_messenger(host, |messenger, now| messenger.abandon_request(now, number));
     }
 
     /// Retries a host's unanswered requests, and ends the calls that are overdue.

@@ -8,6 +8,7 @@ fn messages_keep_their_guarantees_under_random_faults() {
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     let least = [("due", 10_000), ("reached by all", 50), ("sent", 500), ("answers", 300)];
     let least = least.into_iter().chain([("requests answered", 1_000), ("senders that may go on", 10)]);
+    let least = least.chain([("requests abandoned while running", 100)]);
     for (figure, least) in least {
         assert!(summary.figures.of(figure) > least, "{figure}: {summary}");
     }

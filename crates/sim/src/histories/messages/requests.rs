@@ -1,6 +1,6 @@
 //! Requests in random histories, and what `docs/guides/rpc.md` promises about them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearsay_messages::{FailureReason, status};
@@ -33,6 +33,8 @@ pub(super) struct Requests {
     /// by its number in `all`.
     answers: BTreeSet<(Mono, Run, u64, usize)>,
     answered: usize,
+    /// For each responding process and its number for a request, the request's number in `all`.
+    tickets: BTreeMap<(Run, u64), usize>,
     /// Requests that were made when all was at rest.
     last: Vec<usize>,
 }
@@ -46,6 +48,7 @@ impl Requests {
             given_up: BTreeSet::new(),
             answers: BTreeSet::new(),
             answered: 0,
+            tickets: BTreeMap::new(),
             last: Vec::new(),
         }
     }
@@ -115,6 +118,7 @@ impl Requests {
         match event {
             RequestEvent::Silent => {}
             RequestEvent::Run { run, payload } => self.run(world, by, run, &payload, check),
+            RequestEvent::Abandoned { run } => self.abandoned(by, run, check),
             RequestEvent::Answered { number, status, payload } => {
                 match check.waits.remove(&(by, Kind::Request, number)) {
                     Some(wait) => self.answered(wait.of, status, &payload, check),
@@ -156,7 +160,25 @@ impl Requests {
 
     fn give_up(&mut self, world: &mut World, asker: Run, number: u64) {
         self.given_up.insert((asker, number));
-        world.end_request(asker.0, number);
+        // Callers in hearsay's own namespaces do not report that they have stopped waiting.
+        if number.is_multiple_of(4) {
+            world.end_request(asker.0, number);
+        } else {
+            world.abandon_request(asker.0, number);
+        }
+    }
+
+    /// A responder must never be told to stop while its caller waits.
+    fn abandoned(&self, by: Run, ticket: u64, check: &mut Check) {
+        check.figures.count("requests abandoned while running", 1);
+        let Some(&number) = self.tickets.get(&(by, ticket)) else {
+            return check.fail(format!("{by:?} was told that a request which it never got is abandoned"));
+        };
+        let asker = self.all[number].asker;
+        let mut waits = check.waits.range((asker, Kind::Request, 0)..=(asker, Kind::Request, u64::MAX));
+        if waits.any(|(_, wait)| wait.of == number) {
+            check.fail(format!("request {number} counts as abandoned, but {asker:?} waits for it"));
+        }
     }
 
     fn run(&mut self, world: &mut World, by: Run, run: u64, payload: &[u8], check: &mut Check) {
@@ -174,6 +196,7 @@ impl Requests {
             ));
         }
         request.arrived = true;
+        self.tickets.insert((by, run), number);
         if self.rng.chance(0.05) {
             // The responder is busy, so the request does not begin.
             request.may_run = false;
