@@ -1,0 +1,72 @@
+/** What the division needs to know of a worker. */
+export interface Candidate {
+  /** The keys in its list. Workers with equal lists should share one set, which is then scanned only once. */
+  readonly accepts: ReadonlySet<string>
+  /** The keys that the previous division gave it, oldest first. */
+  readonly previous: readonly string[]
+}
+
+interface Share {
+  readonly accepts: ReadonlySet<string>
+  readonly keys: Set<string>
+}
+
+/**
+ * Gives each key to one worker that accepts it, and returns the keys of each worker, oldest first.
+ *
+ * A key stays with its previous worker, unless another worker that accepts it has at least two keys fewer.
+ */
+export function divide(workers: readonly Candidate[]): string[][] {
+  const placed = new Set<string>()
+  const place = (key: string, share: Share): void => {
+    placed.add(key)
+    share.keys.add(key)
+  }
+  const shares = workers.map(({ accepts, previous }) => {
+    const share: Share = { accepts, keys: new Set() }
+    for (const key of previous) if (accepts.has(key) && !placed.has(key)) place(key, share)
+    return share
+  })
+  for (const list of new Set(workers.map(({ accepts }) => accepts)))
+    for (const key of list) if (!placed.has(key)) place(key, smallestThatAccepts(key, shares))
+  // Each move narrows a difference, so this terminates.
+  while (moveToSmallerShares(shares));
+  return shares.map(({ keys }) => [...keys])
+}
+
+function smallestThatAccepts(key: string, shares: readonly Share[]): Share {
+  let smallest: Share | undefined
+  for (const share of shares)
+    if (share.keys.size < (smallest?.keys.size ?? Number.POSITIVE_INFINITY) && share.accepts.has(key))
+      smallest = share
+  return smallest as Share
+}
+
+/** Fills the smallest shares from the largest, one key at a time. Returns whether any key moved. */
+function moveToSmallerShares(shares: readonly Share[]): boolean {
+  /** For each share that may still grow: the keys that it accepts from each other share, as far as examined. */
+  const takers = new Map<Share, Map<Share, string[]>>(shares.map((share) => [share, new Map()]))
+  let hasMoved = false
+  while (takers.size > 0) {
+    const [taker, offers] = [...takers].reduce((a, b) => (b[0].keys.size < a[0].keys.size ? b : a))
+    if (takeOne(taker, offers, shares)) hasMoved = true
+    else takers.delete(taker)
+  }
+  return hasMoved
+}
+
+/** Moves a key to `taker` from the largest share that has a suitable one. Returns false if none has. */
+function takeOne(taker: Share, offers: Map<Share, string[]>, shares: readonly Share[]): boolean {
+  const givers = shares.filter(({ keys }) => keys.size >= taker.keys.size + 2)
+  for (const giver of givers.sort((a, b) => b.keys.size - a.keys.size)) {
+    const offer = offers.get(giver) ?? [...giver.keys].filter((key) => taker.accepts.has(key))
+    offers.set(giver, offer)
+    // Take the newest key, which may not have started yet.
+    for (let key = offer.pop(); key !== undefined; key = offer.pop()) {
+      if (!giver.keys.delete(key)) continue
+      taker.keys.add(key)
+      return true
+    }
+  }
+  return false
+}
