@@ -96,6 +96,7 @@ declare function backup(when: unknown): Promise<void>
 declare function charge(invoice: object, options: { fencing: number; signal: AbortSignal }): Promise<void>
 declare function fetchRows(signal: AbortSignal): Promise<object[]>
 declare function handle(id: string): void
+declare function processBatch(partition: string, offset: unknown, signal: AbortSignal): Promise<number>
 declare function rebalance(added: readonly string[], removed: readonly string[]): void
 declare function render(doc: unknown): Promise<Buffer>
 declare function requireAdmin(request: unknown, response: unknown, next: () => void): void
