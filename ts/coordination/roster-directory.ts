@@ -1,0 +1,32 @@
+// A roster recognizes a member's storage directory by a random ID in a file. An empty directory gets a new ID.
+import { createHash, randomBytes } from 'node:crypto'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { HearsayError, messageOf } from '../common/errors.js'
+
+const ID_PATTERN = /^[0-9a-f]{16}$/
+
+/** Returns the ID of a directory for one member of one roster, and creates it if it is missing or damaged. */
+export function directoryId(path: string, roster: string, member: string): string {
+  // With the member's name in the hash, a directory that belongs to another member counts as empty.
+  const hash = createHash('sha256').update(`${roster}\0${member}`).digest('hex').slice(0, 16)
+  const file = join(path, `hearsay.roster-${hash}`)
+  try {
+    const saved = readFileSync(file, 'utf8')
+    if (ID_PATTERN.test(saved)) return saved
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw storageError(error)
+  }
+  try {
+    const id = randomBytes(8).toString('hex')
+    writeFileSync(file, id, { mode: 0o600, flush: true })
+    return id
+  } catch (error) {
+    throw storageError(error)
+  }
+}
+
+const storageError = (cause: unknown): HearsayError =>
+  new HearsayError('ERR_HEARSAY_STORAGE', `cannot identify the storage directory: ${messageOf(cause)}`, {
+    cause,
+  })

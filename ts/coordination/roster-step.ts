@@ -1,0 +1,58 @@
+import { Backoff } from '../common/backoff.js'
+import { performance, sleep } from '../common/timers.js'
+
+const RETRY_INITIAL_MS = 250
+const RETRY_MAX_MS = 8_000
+/** The window in which failures are counted, as for the other causes of `work-failing`. */
+const FAILURE_WINDOW_MS = 300_000
+
+/** One step of a roster's pending change. It is retried until it succeeds or is no longer due. */
+export class RosterStep {
+  readonly #work: (version: number, signal: AbortSignal) => Promise<void>
+  readonly #onError: (error: unknown) => void
+  #version: number | undefined
+  #controller = new AbortController()
+  /** Settles when the last run has. Runs never overlap. */
+  #lastRun: Promise<void> = Promise.resolve()
+  #failures: { at: number; error: unknown }[] = []
+
+  constructor(
+    work: (version: number, signal: AbortSignal) => Promise<void>,
+    failed: (error: unknown) => void,
+  ) {
+    this.#work = work
+    this.#onError = failed
+  }
+
+  /** The recent failures of the run that is due, oldest first. */
+  get failures(): readonly { error: unknown }[] {
+    return this.#failures
+  }
+
+  /** Sets the version of the change for which the step is due, if any, and aborts the run for any other. */
+  setDue(version: number | undefined): void {
+    if (version === this.#version) return
+    this.#version = version
+    this.#failures = []
+    this.#controller.abort()
+    if (version === undefined) return
+    this.#controller = new AbortController()
+    const { signal } = this.#controller
+    this.#lastRun = this.#lastRun.then(() => this.#run(version, signal))
+  }
+
+  async #run(version: number, signal: AbortSignal): Promise<void> {
+    const backoff = new Backoff(RETRY_INITIAL_MS, RETRY_MAX_MS)
+    while (!signal.aborted) {
+      try {
+        return await this.#work(version, signal)
+      } catch (error) {
+        if (signal.aborted) return
+        const at = performance.now()
+        this.#failures = [...this.#failures.filter((old) => at - old.at < FAILURE_WINDOW_MS), { at, error }]
+        this.#onError(error)
+      }
+      await sleep(backoff.next(), { ref: false, signal }).catch(() => {})
+    }
+  }
+}
