@@ -33,6 +33,7 @@ export type ProblemCode =
   | 'clocks-differ'
   | 'member-dead'
   | 'member-blocked'
+  | 'roster-member-missing'
   | 'messages-lost'
   | 'work-failing'
   | 'degraded'

@@ -158,6 +158,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `this member has missed ${facts.messages === 1 ? '1 message' : `${facts.messages} messages`} of its subscriptions, most recently ${formatDuration(facts.agoMs)} ago`,
     'Reload whatever these messages keep up to date, for example on the event `lagged`. Look for a blocked event loop, a long partition, or a sender that ignores `backlogged`: hearsay topics',
   ],
+  'roster-member-missing': ({ detail }) => [
+    detail,
+    'Restart each missing member under its name. With an empty directory, it copies its data again. If it will not come back: hearsay ring --roster ROSTER --remove MEMBER',
+  ],
   'work-failing': ({ detail, facts }) => [
     `${detail} (${facts.failures} times within five minutes)`,
     'Fix the cause of the error. The function keeps being called, but its work is not done while it fails.',

@@ -309,6 +309,8 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   joinTimeoutMs: number
   /** Whether `keys` was passed as undefined, which suggests an unset environment variable. */
   lacksKeys: boolean
+  /** The option `name`. `name` differs from it if it is missing, or after a name conflict. */
+  givenName: string | undefined
   /** Whether `storage.path` started with `~` before it was made absolute. */
   hasTildePath: boolean
   /** See {@link EXTENDS_LEASES}. */
@@ -335,6 +337,7 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
   return {
     ...checked,
     name: checked.name ?? defaultName(),
+    givenName: checked.name,
     cluster: checked.cluster ?? '',
     bind: checked.bind ?? '127.0.0.1:0',
     seeds: checked.seeds ?? [],
@@ -393,7 +396,8 @@ const textOf = (value: unknown): string =>
 
 /** The checked options in the form that the addon takes. */
 export function nativeOptions(options: CheckedOptions): StartOptions {
-  const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, ...others } = options
+  const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, givenName, ...others } =
+    options
   const { codec, logger, signal, lacksKeys, hasTildePath, extendsLeases, ...settings } = others
   if (settings.gossip !== undefined) settings.gossip = engineGossip(settings.gossip)
   // `bytesPerSecondMax`, if set, is also the default limit for messages.
