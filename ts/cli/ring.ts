@@ -1,6 +1,6 @@
 import { plain } from '../common/plain.js'
-import type { RingShares } from '../operation/http/ring.js'
-import { CommandFailed, tagQueryParameters } from './args.js'
+import type { RingShares, RosterAnswer } from '../operation/http/ring.js'
+import { CommandFailed, tagQueryParameters, UsageError } from './args.js'
 import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { table } from './text.js'
@@ -33,16 +33,60 @@ async function printShares({ client, json, colour, print, printJson }: Context, 
   print(table(['MEMBER', 'PRIMARY SHARE', ''], rows, colour))
 }
 
+/** Sends the request that the options describe: a change, or a read with an optional key. */
+function requestRoster({ client, args, words }: Context, roster: string): Promise<RosterAnswer> {
+  const hasRingOption =
+    (args.text('virtual-nodes') ?? args.text('weight-tag') ?? args.texts('tag')[0]) !== undefined
+  if (hasRingOption || args.flag('zone-aware'))
+    throw new UsageError('--roster takes none of --virtual-nodes, --weight-tag, --zone-aware and --tag')
+  const path = pathWithSegment('v1/rosters/', roster)
+  const [key, remove, forget] = [words[0], args.text('remove'), args.text('forget')]
+  if ([key, remove, forget].filter((given) => given !== undefined).length > 1)
+    throw new UsageError('pass only one of KEY, --remove and --forget')
+  if ((remove ?? forget) !== undefined)
+    return client.request(path, { method: 'POST', body: { remove, forget } })
+  const query: Query = [['owners', String(args.whole('owners', 3, 1, 1_000))]]
+  if (key !== undefined) query.push(['key', key])
+  return client.request(path, { query })
+}
+
+async function printRoster(context: Context, roster: string): Promise<void> {
+  const { json, colour, print, printJson } = context
+  const found = await requestRoster(context, roster)
+  if (json) return printJson(found)
+  const { members, owners, nextOwners } = found
+  if (owners !== undefined) {
+    const lists = nextOwners === undefined ? [owners] : [owners, nextOwners]
+    const rows = Array.from({ length: Math.max(owners.length, nextOwners?.length ?? 0) }, (_, at) => [
+      String(at + 1),
+      ...lists.map((names) => plain(names[at] ?? '')),
+    ])
+    return print(table(['', 'OWNER', 'NEXT OWNER'].slice(0, lists.length + 1), rows, colour))
+  }
+  const rows = members.map(({ name, zone, weight, status, filling, live }) => [
+    plain(name),
+    plain(zone ?? ''),
+    String(weight),
+    filling ? `${status}, filling` : status,
+    live ? 'yes' : 'no',
+  ])
+  print(table(['MEMBER', 'ZONE', 'WEIGHT', 'STATUS', 'LIVE'], rows, colour))
+}
+
 export const ringCommand: Command = {
   name: 'ring',
-  usage: '[KEY] [--owners N]',
+  usage: '[KEY] [--owners N] [--roster NAME]',
   summary: "shows each member's share of the hash ring, or the owners of a key, primary owner first",
   details: [
     'The result matches cluster.ring() with the same options.',
     'A share counts only the keys whose primary owner is the member, also with --owners.',
+    'With --roster, it shows the members of cluster.roster(NAME), or the owners of a key in that roster.',
   ].join('\n'),
   options: {
     owners: { value: 'N', help: 'number of owners of KEY; default 3' },
+    roster: { value: 'NAME', help: 'shows or changes this roster instead of the ring' },
+    remove: { value: 'MEMBER', help: 'begins to remove a member from the roster' },
+    forget: { value: 'MEMBER', help: 'lets a removed member join the roster again' },
     'virtual-nodes': { value: 'N', help: 'the ring option virtualNodes; default 100' },
     'weight-tag': { value: 'KEY', help: 'the ring option weightTag' },
     'zone-aware': { help: 'the ring option zoneAware' },
@@ -55,6 +99,10 @@ export const ringCommand: Command = {
   arguments: [0, 1],
   run(context) {
     const { args, words } = context
+    const roster = args.text('roster')
+    if (roster !== undefined) return printRoster(context, roster)
+    if ((args.text('remove') ?? args.text('forget')) !== undefined)
+      throw new UsageError('--remove and --forget need --roster')
     const weight = args.text('weight-tag')
     const query: Query = [
       ['virtualNodes', String(args.whole('virtual-nodes', 100, 1, 65_536))],

@@ -1,5 +1,9 @@
+import { show } from '../../common/check.js'
 import type { ClusterRing } from '../../coordination/ring.js'
+import type { Roster, RosterMember } from '../../coordination/roster.js'
+import { rostersOf } from '../../coordination/rosters.js'
 import type { RouteCall } from './call.js'
+import { HttpError } from './reply.js'
 import { parseFlagParameter, parseIntegerParameter, parseTagParameters } from './values.js'
 
 /** The query parameters that hold the options of a ring. */
@@ -39,4 +43,42 @@ export function getRingOwners(call: RouteCall): object {
 
 export function getRingShares(call: RouteCall): RingShares {
   return readRing(call, (ring) => ({ shares: ring.shares().map(([name, share]) => ({ name, share })) }))
+}
+
+/** The answer of `/v1/rosters/NAME`. */
+export interface RosterAnswer {
+  readonly version: number
+  readonly members: readonly RosterMember[]
+  /** The owners of the parameter `key`, if it is given. */
+  readonly owners?: readonly string[]
+  /** The owners of `key` after the pending change, if there is one. */
+  readonly nextOwners?: readonly string[] | undefined
+}
+
+/** Applies `use` to the roster that the path names, and describes that roster. */
+function describeRoster(
+  { cluster, rest }: RouteCall,
+  use: (roster: Roster) => Promise<unknown> | Partial<RosterAnswer>,
+): Promise<RosterAnswer> {
+  return rostersOf(cluster).borrow(rest, async (roster) => {
+    if (roster.version === 0) throw new HttpError(404, `no member has joined the roster ${show(rest)}`)
+    const found = (await use(roster)) ?? {}
+    return { version: roster.version, members: roster.members(), ...found }
+  })
+}
+
+export function getRoster(call: RouteCall): Promise<RosterAnswer> {
+  const key = call.query.get('key')
+  const count = parseIntegerParameter(call.query, 'owners', 3, 1, 1_000)
+  return describeRoster(call, (roster) =>
+    key === null ? {} : { owners: roster.owners(key, count), nextOwners: roster.next?.owners(key, count) },
+  )
+}
+
+export function changeRoster(call: RouteCall): Promise<RosterAnswer> {
+  const { remove, forget } = call.body
+  const name = remove ?? forget
+  if (typeof name !== 'string' || (remove !== undefined && forget !== undefined))
+    throw new HttpError(400, 'the body must have either "remove" or "forget", the name of a member')
+  return describeRoster(call, (roster) => (remove === undefined ? roster.forget(name) : roster.remove(name)))
 }

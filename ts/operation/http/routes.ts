@@ -23,7 +23,7 @@ import { describeMemory } from './memory.js'
 import { sendPage } from './page.js'
 import { EventStream, HttpError, sendText } from './reply.js'
 import { restore } from './restore.js'
-import { getRingOwners, getRingShares, RING_PARAMETERS } from './ring.js'
+import { changeRoster, getRingOwners, getRingShares, getRoster, RING_PARAMETERS } from './ring.js'
 import { listSlowCalls } from './slow-calls.js'
 import {
   deleteKey,
@@ -338,6 +338,14 @@ export const routes: readonly Route[] = [
   },
   { method: 'GET', at: '/v1/ring', query: RING_PARAMETERS, answer: getRingShares },
   { method: 'GET', at: '/v1/ring/', query: ['owners', ...RING_PARAMETERS], answer: getRingOwners },
+  { method: 'GET', at: '/v1/rosters/', query: ['key', 'owners'], answer: getRoster },
+  {
+    method: 'POST',
+    at: '/v1/rosters/',
+    body: ['remove', 'forget'],
+    logged: ({ body }) => ({ remove: show(body.remove), forget: show(body.forget) }),
+    answer: changeRoster,
+  },
   {
     method: 'GET',
     at: '/v1/locks',
