@@ -8,6 +8,8 @@ import { CounterTotal, FLOOR_KEY, PERIOD_MS } from '../../common/counter-layout.
 import { attempt } from '../../common/errors.js'
 import { isNumber, isRecord, isString, listOf, recordOf } from '../../common/shapes.js'
 import { epochMs } from '../../common/timers.js'
+import { isRosterRecord } from '../../coordination/roster-record.js'
+import { ROSTERS_NAMESPACE } from '../../coordination/rosters.js'
 import { type CounterEntry, parseStored, type RestoreResult } from './backup-format.js'
 
 /** Expiry times that are this close count as equal, because each restore rounds them. */
@@ -118,6 +120,16 @@ function planPlainValue(current: CurrentValues, write: StoredValue): RestorePlan
   }
 }
 
+/** Keeps a roster that exists. An older one would name owners that have since dropped their data. */
+function planRoster(current: CurrentValues, saved: StoredValue): RestorePlan {
+  if (!isRosterRecord(parseStored(saved.bytes))) return { action: 'skipped', reason: 'a roster is malformed' }
+  const plan = planPlainValue(current, saved)
+  if (!isRosterRecord(parseStored(current.get(saved.key)))) return plan
+  // Even an equal value is not written, because it could overwrite a concurrent update.
+  if (plan.action === 'unchanged') return { action: 'unchanged', dependsOn: [saved.key] }
+  return { action: 'skipped', reason: 'rewinding a roster would route keys to members that lack their data' }
+}
+
 /** Plans the restore of any entry that is not a counter. */
 export function planValue(
   current: CurrentValues,
@@ -126,6 +138,7 @@ export function planValue(
 ): RestorePlan {
   if (saved.ttlMs <= 0) return { action: 'expired' }
   if (namespace === undefined) return planPlainValue(current, saved)
+  if (namespace === `hearsay/${ROSTERS_NAMESPACE}`) return planRoster(current, saved)
   const plan = planSession(current, saved) ?? planAuthValue(current, saved) ?? planPlainValue(current, saved)
   if (plan.action === 'changed' && REVALIDATION_NAMESPACES.has(namespace))
     return { action: 'skipped', reason: 'rewinding a Next.js revalidation would serve stale pages' }
