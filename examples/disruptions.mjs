@@ -8,14 +8,11 @@ import { start, until } from './processes.mjs'
 const BURST_WRITES = 3
 
 /**
- * @param {string} example the directory that has `server.ts`
- * @param {(url: string) => Promise<boolean>} write writes once, and returns whether the server acknowledged it
- * @param {(urls: string[]) => Promise<string>} check describes the data after each step
- * @param {{ minority: number, available: number }} partition how many of the five servers are split off, and how
- * many must still accept writes
+ * Compiles an example's `server.ts`, because Node.js 20 cannot run TypeScript. Returns the URL of the script.
+ *
+ * @param {string} example
  */
-export async function disrupt(example, write, check, partition) {
-  // Node.js 20 cannot run TypeScript, so the server is compiled first.
+export async function compile(example) {
   const file = new URL(`../.example-${example}/server.mjs`, import.meta.url)
   await build({
     stdin: {
@@ -31,7 +28,18 @@ export async function disrupt(example, write, check, partition) {
     format: 'esm',
     platform: 'node',
   })
+  return file
+}
 
+/**
+ * @param {string} example the directory that has `server.ts`
+ * @param {(url: string) => Promise<boolean>} write writes once, and returns whether the server acknowledged it
+ * @param {(urls: string[]) => Promise<string>} check describes the data after each step
+ * @param {{ minority: number, available: number }} partition how many of the five servers are split off, and how
+ * many must still accept writes
+ */
+export async function disrupt(example, write, check, partition) {
+  const file = await compile(example)
   const servers = []
   async function add(name) {
     Object.assign(process.env, { SERVER_NAME: name, PORT: '0', SHUTDOWN_DELAY_MS: '0' })

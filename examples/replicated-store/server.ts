@@ -1,19 +1,33 @@
 // Any server serves any key: PUT /?key=a&value=1 and GET /?key=a. GET /replicas lists what this server holds.
+// GET /roster lists the servers, and DELETE /roster?name=a removes one.
 import { once } from 'node:events'
 import { createServer, type IncomingMessage } from 'node:http'
+import { join } from 'node:path'
 import { Cluster } from 'hearsay'
-import { type Schema, startStore } from './store.ts'
+import { startStore } from './store.ts'
 
-const { PORT = '0', BIND, SEEDS = '', SERVER_NAME, SHUTDOWN_DELAY_MS } = process.env
+const { PORT = '0', BIND, SEEDS = '', SERVER_NAME: name, DATA_DIR = 'data', SHUTDOWN_DELAY_MS } = process.env
+if (!name) throw new Error('set SERVER_NAME to a name that this server keeps through restarts')
 const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
 
 const seeds = SEEDS.split(/[\s,]+/).filter((seed) => seed !== '')
-export const cluster = await Cluster.start<Schema>({ name: SERVER_NAME, bind: BIND, seeds })
-const store = await startStore(cluster)
+const path = join(DATA_DIR, name)
+export const cluster = await Cluster.start({ name, bind: BIND, seeds, storage: { path } })
+const store = await startStore(cluster, join(path, 'rows'))
 
 async function handle({ method, url = '/' }: IncomingMessage): Promise<[status: number, body: unknown]> {
-  if (url === '/replicas') return [200, Object.fromEntries(store.items().map((item) => [item.key, item]))]
-  const { key, value = '' } = Object.fromEntries(new URL(url, 'http://localhost').searchParams)
+  const { pathname, searchParams } = new URL(url, 'http://localhost')
+  const { key, value = '', name = '' } = Object.fromEntries(searchParams)
+  const { roster } = store
+  if (pathname === '/replicas')
+    return [200, Object.fromEntries(store.items().map((item) => [item.key, item]))]
+  if (pathname === '/roster') {
+    if (method === 'DELETE') await roster.remove(name)
+    return [
+      200,
+      { version: roster.version, isChanging: roster.next !== undefined, members: roster.members() },
+    ]
+  }
   if (!key) return [400, 'the parameter key is missing']
   if (method === 'PUT') return [204, await store.set(key, value)]
   const found = await store.get(key)
@@ -27,8 +41,7 @@ export const server = createServer(async (request, response) => {
 await once(server.listen(Number(PORT), '127.0.0.1'), 'listening')
 
 void stopRequested.then(async () => {
-  const remaining = await store.drain()
-  if (remaining > 0) console.error(`${remaining} keys were not handed over`)
+  store.close()
   const delayMs = SHUTDOWN_DELAY_MS === undefined ? undefined : Number(SHUTDOWN_DELAY_MS)
   await cluster.shutdown({ server, delayMs })
   process.exit(0)
