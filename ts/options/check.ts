@@ -315,6 +315,8 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
   joinTimeoutMs: number
   /** Whether `start` outlasts `joinTimeoutMs` while the state is arriving, which only the default allows. */
   waitsForState: boolean
+  /** The option `name`. `name` differs from it if it is missing, or after a name conflict. */
+  givenName: string | undefined
   /** See {@link EXTENDS_LEASES}. */
   extendsLeases: boolean
 }
@@ -339,6 +341,7 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
   return {
     ...checked,
     name: checked.name ?? defaultName(),
+    givenName: checked.name,
     cluster: checked.cluster ?? '',
     bind: checked.bind ?? '127.0.0.1:0',
     seeds: checked.seeds ?? [],
@@ -377,7 +380,8 @@ const textOf = (value: unknown): string =>
 
 /** The checked options in the form that the addon takes. */
 export function nativeOptions(options: CheckedOptions): StartOptions {
-  const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, ...others } = options
+  const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, givenName, ...others } =
+    options
   const { codec, logger, signal, waitsForState, extendsLeases, ...settings } = others
   if (settings.gossip !== undefined) settings.gossip = engineGossip(settings.gossip)
   // `bytesPerSecondMax`, if set, is also the default limit for messages.
