@@ -12,7 +12,9 @@ const range = (length: number): number[] => Array.from({ length }, (_, n) => n)
 /** Starts a request, and returns a function that aborts it and waits for its rejection. */
 function abortable(from: Pick<Cluster, 'request'>, topic: string, payload: unknown) {
   const controller = new AbortController()
-  const outcome = from.request('m1', topic, payload, { ...PATIENT, signal: controller.signal }).catch(() => {})
+  const outcome = from
+    .request('m1', topic, payload, { ...PATIENT, signal: controller.signal })
+    .catch(() => {})
   return () => {
     controller.abort()
     return outcome
@@ -88,7 +90,9 @@ test.serial('a timeout aborts the signal, and an answer does not', async (t) => 
   const counts = respondUntilAborted(worker)
   // On a busy machine a request can time out before it starts.
   await until(async () => {
-    await t.throwsAsync(caller.request('m1', 'wait', null, { timeoutMs: 100 }), { code: 'ERR_HEARSAY_TIMEOUT' })
+    await t.throwsAsync(caller.request('m1', 'wait', null, { timeoutMs: 100 }), {
+      code: 'ERR_HEARSAY_TIMEOUT',
+    })
     return counts.started > 0
   })
   await until(() => counts.aborted === counts.started)
@@ -96,26 +100,29 @@ test.serial('a timeout aborts the signal, and an answer does not', async (t) => 
   t.false(signals[0]?.aborted)
 })
 
-test.serial('a blocking responder sees the abort, and the abandoned requests behind it do not start', async (t) => {
-  await using tc = await createSteadyCluster(2)
-  const [caller, worker] = tc.clusters as [Cluster, Cluster]
-  const ran: unknown[] = []
-  let aborts: (() => unknown)[] = []
-  worker.respond('work', (name, { signal }: Caller) => {
-    ran.push(name)
-    if (name !== 'blocker') return
-    for (const abort of aborts.toReversed()) abort()
-    const giveUpAt = performance.now() + 60_000
-    while (!signal.aborted && performance.now() < giveUpAt)
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5)
-    t.true(signal.aborted)
-  })
-  await caller.request('m1', 'work', 'connect', PATIENT)
-  aborts = ['blocker', ...range(30)].map((name) => abortable(caller, 'work', name))
-  await caller.request('m1', 'work', 'patient', PATIENT)
-  await until(() => ran.includes('blocker'))
-  t.deepEqual(ran.toSorted(), ['blocker', 'connect', 'patient'])
-})
+test.serial(
+  'a blocking responder sees the abort, and the abandoned requests behind it do not start',
+  async (t) => {
+    await using tc = await createSteadyCluster(2)
+    const [caller, worker] = tc.clusters as [Cluster, Cluster]
+    const ran: unknown[] = []
+    let aborts: (() => unknown)[] = []
+    worker.respond('work', (name, { signal }: Caller) => {
+      ran.push(name)
+      if (name !== 'blocker') return
+      for (const abort of aborts.toReversed()) abort()
+      const giveUpAt = performance.now() + 60_000
+      while (!signal.aborted && performance.now() < giveUpAt)
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5)
+      t.true(signal.aborted)
+    })
+    await caller.request('m1', 'work', 'connect', PATIENT)
+    aborts = ['blocker', ...range(30)].map((name) => abortable(caller, 'work', name))
+    await caller.request('m1', 'work', 'patient', PATIENT)
+    await until(() => ran.includes('blocker'))
+    t.deepEqual(ran.toSorted(), ['blocker', 'connect', 'patient'])
+  },
+)
 
 test.serial("an abandoned request in an integration's namespace still runs", async (t) => {
   await using tc = await createSteadyCluster(2)
@@ -123,7 +130,10 @@ test.serial("an abandoned request in an integration's namespace still runs", asy
   const [, responding] = [caller, worker].map((member) => new Inbound(member.namespace('sessions')))
   const [release, ran] = [deferred<void>(), [] as unknown[]]
   const isNumber = (value: unknown): value is number => typeof value === 'number'
-  responding?.respond('work', isNumber, (n) => ran.push(n) && release.promise, { concurrency: 1, queueMax: 2 })
+  responding?.respond('work', isNumber, (n) => ran.push(n) && release.promise, {
+    concurrency: 1,
+    queueMax: 2,
+  })
   const counts = respondUntilAborted(worker)
   const aborts = range(3).map((n) => abortable(caller.namespace('sessions'), 'work', n))
   aborts.push(abortable(caller, 'wait', null))

@@ -90,17 +90,20 @@ for (const awaitsFirst of [false, true]) {
 }
 
 for (const options of [{ concurrency: 1, queueMax: 2 }, { queueMax: 2 }]) {
-  test.serial(`a plain responder with ${JSON.stringify(options)} rejects the surplus of a burst`, async (t) => {
-    await using tc = await createSteadyCluster(2)
-    const { worker, burst } = await connect(tc.clusters)
-    const work = (n: unknown): void => {
-      block()
-      if (n === 0) throw new Error('a failed call counts too')
-    }
-    worker.respond('work', work, options)
-    const outcomes = (await burst(10)).map((one) => (one.status === 'fulfilled' ? 'ok' : one.reason.code))
-    t.deepEqual(outcomes, ['ERR_HEARSAY_RESPONDER', 'ok', 'ok', ...Array(7).fill('ERR_HEARSAY_BUSY')])
-  })
+  test.serial(
+    `a plain responder with ${JSON.stringify(options)} rejects the surplus of a burst`,
+    async (t) => {
+      await using tc = await createSteadyCluster(2)
+      const { worker, burst } = await connect(tc.clusters)
+      const work = (n: unknown): void => {
+        block()
+        if (n === 0) throw new Error('a failed call counts too')
+      }
+      worker.respond('work', work, options)
+      const outcomes = (await burst(10)).map((one) => (one.status === 'fulfilled' ? 'ok' : one.reason.code))
+      t.deepEqual(outcomes, ['ERR_HEARSAY_RESPONDER', 'ok', 'ok', ...Array(7).fill('ERR_HEARSAY_BUSY')])
+    },
+  )
 }
 
 test.serial('queueMax without concurrency does not limit an async responder', async (t) => {
