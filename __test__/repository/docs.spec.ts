@@ -39,8 +39,11 @@ function hasTarget(file: string, heading?: string): boolean {
   return headings.some(([, text = '']) => anchor(text) === heading)
 }
 
-const linksOf = (page: string): string[] =>
-  [...readFileSync(page, 'utf8').matchAll(/\]\(([^)\s]+)\)/g)].map(([, link = '']) => link)
+/** The links of a page. Listings have none, but can have calls such as `methods[name](input)`. */
+function linksOf(page: string): string[] {
+  const prose = readFileSync(page, 'utf8').replace(/^```[\s\S]*?^```$/gm, '')
+  return [...prose.matchAll(/\]\(([^)\s]+)\)/g)].map(([, link = '']) => link)
+}
 
 /** Links of a page that lead nowhere. */
 function deadLinks(page: string): string[] {

@@ -1,7 +1,7 @@
 import { isAscii } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { codeOf, messageOf } from '../../common/errors.js'
-import { clearInterval, setInterval, setTimeout } from '../../common/timers.js'
+import { clearInterval, queueMicrotask, setInterval, setTimeout } from '../../common/timers.js'
 import { bodyBytesMax, bodyTooLargeError, hasTooManyElements } from './body-limit.js'
 
 /** Maximum bytes of a request body: enough for the largest `limits.valueBytesMax`, in JSON as base64. */
