@@ -6,6 +6,7 @@ import { HearsayError } from './common/errors.js'
 import { perProcess } from './common/per-process.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
 import { isNextBuild, starters } from './first-use.js'
+import { isNoKeys } from './options/check.js'
 import { environmentOptions, nameVariable } from './options/environment.js'
 import type { ClusterOptions } from './options/options.js'
 import { checkStartOptions } from './options/unsafe.js'
@@ -179,15 +180,41 @@ export function adoptMember(cluster: Cluster): void {
   notifyStartListeners()
 }
 
-function warnIfOptionsIgnored(options: ClusterOptions): void {
-  const running = slot.start?.isProvisional ? undefined : slot.start?.options
-  if (running === undefined) return
+/** Whether a value of `bind`, `seeds` or `keys` has the effect of its default. */
+const isUnset = (value: unknown): boolean =>
+  Array.isArray(value)
+    ? value.length === 0 || isNoKeys(value)
+    : value === undefined || value === '127.0.0.1:0'
+
+/** The options by which a member with `wanted` would be in another cluster than the running one. */
+function findConflicts(wanted: ClusterOptions, running: ClusterOptions): string[] {
+  const added = (['bind', 'seeds', 'keys'] as const).filter(
+    (name) => isUnset(running[name]) && !isUnset(wanted[name]),
+  )
+  const hasOtherLabel = wanted.cluster !== undefined && wanted.cluster !== (running.cluster ?? '')
+  return hasOtherLabel ? [...added, 'cluster'] : added
+}
+
+/**
+ * Throws if the running member is not in the cluster that `options` describe. Other differences only cause a
+ * warning, because each bundle computes its options anew: a random name, resolved seeds, or rotated keys.
+ */
+function checkAgainstRunningMember(options: ClusterOptions): void {
+  const { options: running, isProvisional, cluster } = slot.start ?? {}
+  if (running === undefined || isProvisional) return
+  const remedy =
+    'Configure the member in one place, before its first use, and restart the process after a change'
+  const conflicts = findConflicts(options, running)
+  if (conflicts.length > 0 && (cluster === undefined || isRunning(cluster))) {
+    const text = `this process's member has already started without these options of lazyCluster: ${conflicts.join(', ')}`
+    throw new HearsayError('ERR_HEARSAY_OPTION', `${text}. ${remedy}`)
+  }
   // Skip options that are functions: each hot reload creates new ones, so they would always differ.
   const differing = CLUSTER_IDENTITY_OPTIONS.filter(
     (name) => typeof options[name] !== 'function' && !isDeepStrictEqual(options[name], running[name]),
   ).join(', ')
   if (differing === '') return
-  const text = `lazyCluster ignores its options, because this process's member has already started with other values of: ${differing}. Configure the member in one place, and restart the process after a change`
+  const text = `lazyCluster ignores its options, because this process's member has already started with other values of: ${differing}. ${remedy}`
   warnOnce(`lazyCluster ${differing}`, () => text)
 }
 
@@ -199,6 +226,8 @@ function warnIfOptionsIgnored(options: ClusterOptions): void {
  * configured by `HEARSAY_SEEDS` and the other environment variables. It does not keep the process alive, and
  * leaves the cluster when the process exits.
  *
+ * @throws `ERR_HEARSAY_OPTION` if the member is already running with another `cluster` label, or without the
+ * `bind`, `seeds` or `keys` of `options`.
  * @example
  * ```ts
  * import { lazyCluster } from 'hearsay'
@@ -213,7 +242,7 @@ function warnIfOptionsIgnored(options: ClusterOptions): void {
  */
 export function lazyCluster<S extends SchemaShape = NoSchema>(options?: ClusterOptions): LazyCluster<S> {
   if (options !== undefined) {
-    warnIfOptionsIgnored(notPromise(options))
+    checkAgainstRunningMember(notPromise(options))
     slot.options = options
   }
   const start = (): Promise<Cluster> => {

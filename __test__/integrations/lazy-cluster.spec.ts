@@ -55,8 +55,26 @@ test.serial('all calls share one member, also from another copy of the library',
   t.is(await other.hearsayStorage(copy.lazyCluster()).get('a'), '1')
 
   const warned = once(process, 'warning')
-  t.is(await lazyCluster({ ...OPTIONS, cluster: 'other' })(), all[0])
-  t.regex((await warned)[0].message, /ignores its options.*: cluster\./)
+  t.is(await lazyCluster({ ...OPTIONS, name: 'other', seeds: [], keys: ['none'] })(), all[0])
+  t.regex((await warned)[0].message, /ignores its options.*: seeds, keys, name\./)
+})
+
+test.serial('options for another cluster are rejected while the member runs', async (t) => {
+  await using seed = await Cluster.start({ cluster: 'shop' })
+  const first = await lazyCluster({})()
+  const options = { seeds: [seed.self.address], cluster: 'shop' }
+  const message = /already started without these options of lazyCluster: bind, seeds, keys, cluster\./
+  t.throws(() => lazyCluster({ ...options, bind: '127.0.0.1:7946', keys: [Buffer.alloc(32, 1)] }), {
+    code: 'ERR_HEARSAY_OPTION',
+    message,
+  })
+  t.is(await lazyCluster({ bind: '127.0.0.1:0' })(), first)
+
+  await lazyCluster().leave()
+  const second = await lazyCluster(options)()
+  await seed.waitFor({ members: 2 })
+  // Another bundle has resolved the seeds again.
+  t.is(await lazyCluster({ ...options, seeds: [seed.self.address, second.self.address] })(), second)
 })
 
 test.serial('options are validated at the start, and the next call retries a failed start', async (t) => {
