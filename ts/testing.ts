@@ -203,14 +203,15 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * Blocks all traffic between members of different groups. Members in no group still reach all others, so a
-   * single group blocks nothing, and causes a process warning.
+   * Blocks all traffic between members of different groups. Members in no group still reach all others.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` for fewer than two groups, which would block nothing.
    */
   partition(...groups: readonly (readonly number[])[]): void {
     const named = groups.map((group) => group.map((index) => this.#memberAt(index)))
     if (named.length < 2) {
       const remedy = 'list both sides, as in partition([0], [1, 2]), or call isolate(0)'
-      process.emitWarning(`partition blocks nothing with fewer than two groups: ${remedy}`, 'HearsayWarning')
+      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `partition needs at least two groups: ${remedy}`)
     }
     for (const group of named) {
       const others = named.filter((other) => other !== group).flat()

@@ -152,12 +152,8 @@ test('an option outside its group gets a hint at that group, and an unrelated na
     await t.throwsAsync(Cluster.start({ [name]: 8 }), { code: 'ERR_HEARSAY_OPTION', message })
 })
 
-test('partition() warns of a single group', async (t) => {
+test('partition() rejects a single group, which would block nothing', async (t) => {
   await using tc = await createPatientCluster(2)
-  const warnings: string[] = []
-  process.on('warning', ({ message }) => warnings.push(message))
-  tc.partition([0])
-  tc.partition([0], [1])
-  await new Promise(setImmediate)
-  t.is(warnings.filter((text) => text.startsWith('partition blocks nothing')).length, 1)
+  t.throws(() => tc.partition([0]), { code: 'ERR_HEARSAY_ARGUMENT', message: /or call isolate/ })
+  t.notThrows(() => tc.partition([0], [1]))
 })
