@@ -1,5 +1,5 @@
 // Opens storage directories and backups that earlier releases wrote with `__test__/system/upgrade/write-fixtures.ts`:
-// commit 391822dd in format 1, and commits 32f04763, 696b889f, db5e3373, 37a6c6ef, 939345cd and 813efcb2 in format 2.
+// commit 391822dd in format 1, and commits 32f04763, 696b889f, db5e3373, 37a6c6ef, 939345cd, 813efcb2 and f6dd593a in format 2.
 // Never replace them by files of a later release.
 
 import { cp, mkdtemp, readFile, rm } from 'node:fs/promises'
@@ -25,6 +25,7 @@ const RELEASES = {
   '37a6c6ef': '37a6c6ef',
   '939345cd': '939345cd',
   '813efcb2': '813efcb2',
+  f6dd593a: 'f6dd593a',
 }
 type Release = keyof typeof RELEASES
 const fixtureOf = (release: Release, name: string): string => join(FIXTURES, RELEASES[release], name)
