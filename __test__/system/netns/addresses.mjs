@@ -1,4 +1,5 @@
 // Tests which addresses members choose in common networks, when they are bound to all addresses and `advertise` is not set.
+import { spawn } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { run, temporary } from '../../../scripts/build/tools.mjs'
@@ -78,6 +79,24 @@ export const addresses = {
       quiet: true,
     })
     check(code === 0, `hearsay lock exited with ${code}: ${output}`)
+    return {}
+  },
+
+  'an agent without --bind leaves loopback for a cluster of two machines': async (lab) => {
+    lab.connect(two)
+    const port = PORT + 10
+    await lab.start('a', [], { bind: `0.0.0.0:${port}` })
+    const b = await lab.start('b', [`10.9.0.1:${port}`])
+    await settled(lab, { a: `10.9.0.1:${port}`, b: at('10.9.0.2') })
+    const flags = ['--name', 'agent', '--cluster', 'lab', '--set', 'keys=none', '--join', `127.0.0.1:${port}`]
+    const [program, ...words] = [...lab.launcher('a'), process.execPath, CLI, 'agent', ...flags]
+    const agent = spawn(program, words, { stdio: ['ignore', 'ignore', 'inherit'] })
+    try {
+      const isReachable = async () => (await b.call('view')).addresses.includes(`agent@${at('10.9.0.1')}`)
+      await until('b knows the agent at its network address', 60_000, isReachable, LOOK_MS)
+    } finally {
+      agent.kill('SIGKILL')
+    }
     return {}
   },
 
