@@ -183,13 +183,15 @@ export class Fleet {
     const { topology } = this
     const [pod, zone] = [podOf(topology, slot), zoneOf(topology, slot)]
     const addresses = Array.from({ length: topology.seeds }, (_, seed) => this.#machines.address(seed))
+    // Release 0.1 rejects the opt-out, and needs none.
+    const noKeys = this.older.has(slot) ? undefined : ['none']
     return {
       name: topology.newAddresses ? `web-${pod}-${id}` : `web-${pod}`,
       bind: this.#machines.address(slot),
       seeds: topology.seedsBy === 'address' ? addresses : [`${SEEDS_NAME}:${PORT}`],
       profile: topology.profile,
       tags: zone === undefined ? {} : { zone: `zone-${zone}` },
-      keys: topology.keys ? this.#keys : ['none'],
+      keys: topology.keys ? this.#keys : noKeys,
       storage: topology.storage ? { path: join(this.#machines.disk(slot), 'state') } : undefined,
       limits: this.limits.get(slot),
     }

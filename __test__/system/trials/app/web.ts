@@ -64,7 +64,8 @@ function startSessions(work: Workload, { HearsaySessions }: Web): Observe {
 }
 
 function startRateLimit(work: Workload, { HearsayStore }: Web): void {
-  const store = new HearsayStore(work.cluster)
+  // The default prefix differs from that of release 0.1.
+  const store = new HearsayStore(work.cluster, work.topology.older.length > 0 ? { prefix: '' } : {})
   store.init({ windowMs: 600_000, limit: 1_000 })
   const ring = work.cluster.ring()
   work.every(500, () => {

@@ -153,6 +153,17 @@ test('a partition excuses no second claim', (t) => {
   t.regex(twice('b', 5_000), /was granted/)
 })
 
+test('a partition excuses a second claim only if a caller runs the previous release', (t) => {
+  const twice = (older: string) =>
+    found(checkLocks, {
+      calls: [call('report', 'a', 1, { found: false }), call('report', 'b', 9_000, { found: false })],
+      runs: ['a', 'b', 'c'].map((id) => run(id, { isOlder: id === older })),
+      faults: [fault('partition', [1], 0, 20_000)],
+    })
+  t.deepEqual([twice('a'), twice('b')], ['', ''])
+  t.regex(twice('c'), /was granted/)
+})
+
 test('a postponed claim or update is due at the end of the recovery time', (t) => {
   const faults = [fault('partition', [1], 0, 20_000)]
   const claimAt = (at: number) =>

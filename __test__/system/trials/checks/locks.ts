@@ -109,8 +109,10 @@ function reportStatus(winner: Call, call: Call, { history, timeline, core, losse
   if (timeline.stoppedIn(early).length > 1 || touches(lost, span)) return 'cancelled'
   // Running members call restarted seeds, but a single seed does not wait for that.
   const isSplit = topology.seeds === 1 ? touches(core.splits, span) : span.start <= history.calm.start
+  // The claims of release 0.1 need no quorum.
+  const needsQuorum = topology.locks && ![winner, call].some((one) => timeline.runOf(one).isOlder)
   // The quorum keeps the sides of a partition from both winning, unless members that know the claim exit too.
-  const isolating = topology.locks && timeline.stoppedIn(span).length === 0 ? [] : ISOLATING
+  const isolating = needsQuorum && timeline.stoppedIn(span).length === 0 ? [] : ISOLATING
   if (isSplit || timeline.hasFault(span, [...isolating, ...POWER_OFFS, ...LIMITS])) return 'postponed'
   return touches(timeline.frozen, span) ? 'starved' : 'checked'
 }
