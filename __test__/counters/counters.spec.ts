@@ -105,6 +105,8 @@ test('sums stay exact through folds, partitions, leaves and restarts from disk',
   now += 7 * DAY
   for (const place of [0, 1, 2]) await restart(place)
   await allHave(sets(), 'hits', added)
+  // Locks resume after one lease, and this file's long leases outlast the 30 s for which a fold waits.
+  await places[0]?.cluster.lock('resumed', () => {}, { timeoutMs })
   await places[0]?.set.foldIfDue()
   const { state } = (places[0] as (typeof places)[number]).cluster.namespace('counters/views')
   t.deepEqual(state.keys(), ['\0', 'hits\0'])
