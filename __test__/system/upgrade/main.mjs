@@ -12,6 +12,7 @@ import { parseArgs } from 'node:util'
 import { setup } from '../../../scripts/build/setup.mjs'
 import { until as wait } from '../../support/until.mjs'
 import { tryBursts } from './bursts.mjs'
+import { checkJobs } from './jobs.mjs'
 import { checkKeys, checkWithoutKeys } from './keys.mjs'
 import { checkRealtime } from './realtime.mjs'
 import { checkStores } from './stores.mjs'
@@ -200,6 +201,7 @@ try {
     await exchange(count + i + 1)
   }
   await checkSavedVotes(folder, older, newer)
+  await checkJobs(folder)
   await checkTracing(older, newer)
   await checkRealtime(folder)
   await checkStores(folder)
