@@ -3,6 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
+import { nativeOf } from '../../ts/addon/natives.js'
 import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
@@ -141,4 +142,31 @@ test('a free key is granted right after an unresponsive member is declared dead'
   tc.isolate(1)
   const next = once(a, 'memberDied').then(() => a.claim('when dead', long))
   t.deepEqual(await Promise.all([a.claim('while unresponsive', long), next]), [true, true])
+})
+
+test('a burst of claims requests at most 128 locks at a time, which the lock metrics omit', async (t) => {
+  await using tc = await createSteadyCluster(1, { locks: { bootstrap: 'manual' }, logger: {} })
+  const [cluster] = tc.clusters as [Cluster]
+  const native = nativeOf(cluster)
+  const [lock, unlock] = [native.lock.bind(native), native.unlock.bind(native)]
+  const open = new Set<number>()
+  let peak = 0
+  native.lock = (name, timeoutMs) => {
+    const request = lock(name, timeoutMs)
+    if (name.includes('burst')) peak = Math.max(peak, open.add(request).size)
+    return request
+  }
+  native.unlock = (request) => {
+    open.delete(request)
+    unlock(request)
+  }
+  const burst = claimAll([cluster], jobs('burst', 400))
+  await until(() => open.size >= 128)
+  t.like(cluster.metrics().locks, { held: 0, waiting: 0 })
+  t.true(await cluster.claim('without a quorum', { minMembers: 1, ...PATIENT }))
+  await t.throwsAsync(cluster.claim('late', { timeoutMs: 50 }), { message: /earlier claims of this member/ })
+  await t.throwsAsync(cluster.claim('aborted', { signal: AbortSignal.timeout(50) }), { name: 'AbortError' })
+  await cluster.bootstrapLocks(PATIENT)
+  t.true((await burst).every((got) => got.length === 1))
+  t.deepEqual([peak, open.size], [128, 0])
 })

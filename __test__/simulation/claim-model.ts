@@ -1,6 +1,7 @@
 import { Fallbacks } from '../../ts/common/fallbacks.js'
 import type { RoundTrips } from '../../ts/common/round-trips.js'
 import { type ClaimCall, type ClaimRequest, Claims, type Verdict } from '../../ts/coordination/claim.js'
+import { ClaimPermits } from '../../ts/coordination/claim-permits.js'
 import { QuorumClaim, type QuorumHost } from '../../ts/coordination/claim-quorum.js'
 import { ClaimVoters } from '../../ts/coordination/claim-voters.js'
 import { PeerView } from '../../ts/members/peer-view.js'
@@ -178,6 +179,7 @@ export class Member implements QuorumHost {
   }
   lock: QuorumHost['lock'] = (key, wait) => this.world.locks.acquire(this, key, wait)
   lockVoters: QuorumHost['lockVoters'] = () => this.world.locks.votersSeenBy(this)
+  lockPermits = new ClaimPermits((ms, act) => this.later(ms, act))
   lockDelayed = (): void => {}
   isReportedBlocked = (name: string): boolean => this.#peers.reports().has(name)
   read = (key: string): string | undefined => {

@@ -16,6 +16,7 @@ import type { State } from '../state/state.js'
 import { type ClaimRequest, Claims, type ClaimsHost, type Verdict } from './claim.js'
 import { ClaimBatcher } from './claim-batch.js'
 import { ClaimLocks } from './claim-locks.js'
+import { ClaimPermits } from './claim-permits.js'
 import { QuorumClaim, type QuorumHost } from './claim-quorum.js'
 import { CLAIM_TOPIC, ClaimRoutes } from './claim-routes.js'
 import { ClaimVoters } from './claim-voters.js'
@@ -97,8 +98,10 @@ export class Claiming {
       this.routes.request(member, request, listOf(isVerdict), { timeoutMs }),
     )
     this.locks = new ClaimLocks(parts.locks, parts.name, parts.healthChanged)
+    const host = createClaimsHost(parts, this.#inbound, this.routes, this.#batcher)
     this.#host = {
-      ...createClaimsHost(parts, this.#inbound, this.routes, this.#batcher),
+      ...host,
+      lockPermits: new ClaimPermits(host.later),
       lock: (key, wait) => this.locks.acquire(key, wait),
       lockDelayed: () => this.locks.check(),
       lockVoters: () => callAddon(parts.native(), listVoters),

@@ -10,6 +10,7 @@ import {
   undecidedError,
   type Verdict,
 } from './claim.js'
+import type { ClaimPermits } from './claim-permits.js'
 import type { Held } from './lock.js'
 import type { Voter } from './voters.js'
 
@@ -24,6 +25,8 @@ export type LockVoter = Pick<Voter, 'name' | 'status' | 'coordinator'>
 
 /** What claims with a quorum need of their cluster. Tests implement it in virtual time. */
 export interface QuorumHost extends ClaimsHost {
+  /** Separate from those of the vote, so that claims with `minMembers` never wait behind a missing quorum. */
+  lockPermits: ClaimPermits
   /** Acquires the lock of a claim's key. Rejects as `cluster.lock` does. */
   lock(key: string, wait: { timeoutMs: number; signal: AbortSignal }): Promise<ClaimLock>
   lockVoters(): LockVoter[]
@@ -73,6 +76,21 @@ export class QuorumClaim {
   async decide(): Promise<boolean> {
     // Under the lock, this wait would delay all other callers.
     await this.#claims.waitUntilMet(this.#key, this.#deadline, this.#signal)
+    if (this.#isClaimed()) return false
+    const { lockPermits } = this.#host
+    if (!(await lockPermits.acquire(this.#remainingMs(), this.#signal))) {
+      if (this.#isClaimed()) return false
+      throw undecidedError(this.#key, 'earlier claims of this member were still in progress')
+    }
+    try {
+      return await this.#lockAndDecide()
+    } finally {
+      lockPermits.release()
+    }
+  }
+
+  /** Starts again whenever the lease expires before the decision. */
+  async #lockAndDecide(): Promise<boolean> {
     while (!this.#isClaimed()) {
       const lock = await this.#acquireLock()
       if (lock === undefined) break

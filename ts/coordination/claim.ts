@@ -3,7 +3,6 @@ import { Backoff } from '../common/backoff.js'
 import { BoundedMap } from '../common/bounded.js'
 import {
   codeOf,
-  deferred,
   fromNative,
   HearsayError,
   stoppedError,
@@ -13,7 +12,7 @@ import {
 import type { Fallbacks } from '../common/fallbacks.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import type { RoundTrips } from '../common/round-trips.js'
-import { Semaphore } from '../common/semaphore.js'
+import { ClaimPermits } from './claim-permits.js'
 import { RING_VOTER_COUNT } from './claim-voters.js'
 
 /** First delay before a claim is retried. It doubles up to the maximum. */
@@ -47,12 +46,6 @@ const BACKUP_TIMEOUT_MS = 2_000
  * the claim to replicate. The shared state replicates even to members whose event loop is blocked.
  */
 const REPLICATION_TIMEOUT_MS = 500
-/**
- * Maximum claims that one member has in progress. Thousands of concurrent claims would advance in lockstep.
- * On a busy machine their votes would then expire before any is decided, or members would time out and each
- * decide alone.
- */
-const CONCURRENT_CLAIMS_MAX = 128
 /**
  * Maximum keys for which this member holds a vote at one time. Further claims fail with `ERR_HEARSAY_BUSY`.
  */
@@ -202,10 +195,7 @@ interface PendingClaim {
   /** The id of the current attempt, and the owner that it was sent to. */
   id: string
   owner: string | undefined
-  /**
-   * Whether the call has passed the concurrency limit (`CONCURRENT_CLAIMS_MAX`), so other members may know of
-   * it.
-   */
+  /** Whether the call has a permit, so other members may know of it. */
   hasBegun: boolean
   hasKey: boolean
   /** Aborts the call. A call that has already won the key keeps it. */
@@ -234,10 +224,7 @@ export class Claims {
    * because the hash ring can change meanwhile.
    */
   readonly #votersByAttempt = new Map<string, ReadonlySet<string>>()
-  readonly #semaphore = new Semaphore({
-    concurrency: CONCURRENT_CLAIMS_MAX,
-    queueMax: Number.POSITIVE_INFINITY,
-  })
+  readonly #permits = new ClaimPermits((ms, act) => this.#host.later(ms, act))
   #nextCallNumber = 0
   #hasLeft = false
 
@@ -273,8 +260,8 @@ export class Claims {
     try {
       if (!host.hasMet()) await this.waitUntilMet(key, deadline, controller.signal)
       if (host.read(key) !== undefined) return false
-      await this.#acquirePermit(key, Math.max(0, deadline - host.now()), controller.signal)
-      pending.hasBegun = true
+      pending.hasBegun = await this.#permits.acquire(Math.max(0, deadline - host.now()), controller.signal)
+      if (!pending.hasBegun) throw undecidedError(key)
       const backoff = new Backoff(RETRY_DELAY_MS, RETRY_DELAY_MAX_MS)
       // How long the voters reserve the key for an attempt. It must outlast the decision, even if the claim's
       // TTL is shorter.
@@ -320,7 +307,7 @@ export class Claims {
       if (pending.hasBegun) this.#abandonAttempt(pending)
       throw error
     } finally {
-      if (pending.hasBegun) this.#semaphore.release()
+      if (pending.hasBegun) this.#permits.release()
       this.#pending.delete(call)
       unlink()
     }
@@ -336,26 +323,6 @@ export class Claims {
       if (this.#hasLeft) throw stoppedError()
       if (host.now() >= deadline) throw undecidedError(key)
       await untilAborted(host.wait(Math.min(JOIN_POLL_INTERVAL_MS, deadline - host.now())), signal)
-    }
-  }
-
-  /**
-   * Waits until fewer than `CONCURRENT_CLAIMS_MAX` claims are in progress. The caller must release
-   * `#semaphore`.
-   */
-  async #acquirePermit(key: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
-    const acquired = this.#semaphore.acquire()
-    if (acquired === true) return
-    const late = deferred<never>()
-    const cancel = this.#host.later(timeoutMs, () => late.reject(undecidedError(key)))
-    try {
-      await untilAborted(Promise.race([acquired, late.promise]), signal)
-    } catch (error) {
-      // The queued acquisition cannot be cancelled, so release its permit when it arrives.
-      void Promise.resolve(acquired).then(() => this.#semaphore.release())
-      throw error
-    } finally {
-      cancel()
     }
   }
 
