@@ -1,14 +1,19 @@
 import { codeOf, HearsayError, messageOf } from '../common/errors.js'
 import { CLAIM_SPACE } from '../common/lock-names.js'
-import { sleep } from '../common/timers.js'
+import { performance, sleep } from '../common/timers.js'
 import { outsideTrace } from '../common/untraced.js'
 import type { HealthProbe } from '../internals.js'
 import { splitClaimKey, undecidedError } from './claim.js'
 import type { ClaimLock } from './claim-quorum.js'
 import type { Locks } from './lock.js'
 
-/** Claims count as stopped if a free lock takes longer. That outlasts a failover of the coordinator. */
-const STOPPED_AFTER_MS = 10_000
+/**
+ * Claims count as stopped if a free lock takes longer. It equals their default timeout, because a shorter
+ * wait skips no job, and is normal while servers start one after another.
+ */
+const STOPPED_AFTER_MS = 30_000
+/** The timeout of each check, whose error names the current cause. */
+const CHECK_TIMEOUT_MS = 10_000
 /** The pause between two checks, in which a process with no other work can exit. */
 const RECHECK_DELAY_MS = 100
 
@@ -21,7 +26,7 @@ export class ClaimLocks {
   readonly #name: string
   readonly #healthChanged: () => void
   #isChecking = false
-  /** Why the last check got no lock; undefined if it got one. */
+  /** Why this member gets no lock, once its claims count as stopped. */
   #stopCause: string | undefined
 
   /** `name` is the name of this member. */
@@ -31,7 +36,7 @@ export class ClaimLocks {
     this.#healthChanged = healthChanged
   }
 
-  /** Reports `jobs-stopped` from a failed {@link check} until one succeeds. */
+  /** Reports `jobs-stopped` while {@link check} keeps failing. */
   readonly probe: HealthProbe = () =>
     this.#stopCause === undefined
       ? undefined
@@ -62,22 +67,25 @@ export class ClaimLocks {
   }
 
   async #checkUntilGranted(): Promise<void> {
-    while (!this.#locks.haveEnded) {
-      const cause = await this.#tryFreeLock()
-      if (cause !== this.#stopCause) {
-        this.#stopCause = cause
-        this.#healthChanged()
-      }
-      if (cause === undefined) break
+    const stoppedAt = performance.now() + STOPPED_AFTER_MS
+    for (let cause = await this.#tryFreeLock(); cause !== undefined; cause = await this.#tryFreeLock()) {
+      if (performance.now() >= stoppedAt) this.#setStopCause(cause)
       await sleep(RECHECK_DELAY_MS, { ref: false })
     }
     this.#isChecking = false
+    this.#setStopCause(undefined)
+  }
+
+  #setStopCause(cause: string | undefined): void {
+    if (cause === this.#stopCause) return
+    this.#stopCause = cause
+    this.#healthChanged()
   }
 
   /** Resolves with the cause if the lock is not granted, unless this member is leaving. */
   async #tryFreeLock(): Promise<string | undefined> {
     try {
-      const wait = { timeoutMs: STOPPED_AFTER_MS }
+      const wait = { timeoutMs: CHECK_TIMEOUT_MS }
       const lock = await this.#locks.acquire(CLAIM_SPACE, this.#name, wait, true, false)
       await lock.release()
       return undefined
