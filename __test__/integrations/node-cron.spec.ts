@@ -9,7 +9,7 @@ import { gate } from '../support/gate.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { slowClock } from '../support/slow-clock.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
+import { createSteadyCluster, DEFAULT_DETECTION, OUTLASTS_STALL_MS } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { settleVoters } from '../support/voters.js'
 
@@ -273,6 +273,17 @@ test('a coordinator bootstraps the voters before its first run, unless it has mi
   t.deepEqual(a.voters(), [])
   runCoordinator(a)
   await until(() => a.voters().length === 1)
+})
+
+test('noOverlap waits for the first lock, and rejects instead of skipping silently', async (t) => {
+  await using tc = await createSteadyCluster(1, { locks: { bootstrap: 'manual' }, logger: {} })
+  const [a] = tc.running as [Cluster]
+  const options = { minMembers: 1, noOverlap: true }
+  const waiting = runCoordinator(a, { ...options, timeoutMs }).shouldRun(runOf('backup'), 0)
+  const impatient = runCoordinator(a, { ...options, timeoutMs: OUTLASTS_STALL_MS })
+  await t.throwsAsync(impatient.shouldRun(runOf('report'), 0), { message: /^no lock 'report'/ })
+  await a.bootstrapLocks({ timeoutMs })
+  t.true(await waiting)
 })
 
 const unlessWindows = process.platform === 'win32' ? test.skip : test

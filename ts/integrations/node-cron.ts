@@ -9,7 +9,7 @@ import type { ClusterSource } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { BoundedMap } from '../common/bounded.js'
 import { knownOptions } from '../common/check.js'
-import { codeOf } from '../common/errors.js'
+import { codeOf, messageOf } from '../common/errors.js'
 import { DRAINING_TAG } from '../common/member.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
@@ -30,7 +30,9 @@ const CLAIM_TTL_MS = 3_600_000
  * below the 5 s for which a background task of node-cron waits.
  */
 const DRAINING_DELAY_MS = 2_000
-/** How often a draining server checks whether a run has been claimed, or has finished. */
+/** Default of `timeoutMs`. */
+const DEFAULT_TIMEOUT_MS = 30_000
+/** The pause between two checks of a run's claim, lock or completion. */
 const POLL_INTERVAL_MS = 20
 /**
  * Maximum number of runs that a shutdown waits for; older ones are forgotten. node-cron never reports the
@@ -120,7 +122,7 @@ function createCoordinator<S extends SchemaShape>(
   const internals = internalsOf(cluster)
   // A cluster's first lock can take longer than a background task waits. A missing quorum also shows now,
   // instead of at the first run.
-  if (options.minMembers === undefined) internals.prepareClaims?.()
+  if (options.minMembers === undefined || noOverlap) internals.prepareClaims?.()
 
   const drain = async (timeoutMs: number): Promise<void> => {
     await pollUntil(() => running.size + undecidedRuns === 0 || !isRunning(cluster), timeoutMs)
@@ -140,14 +142,20 @@ function createCoordinator<S extends SchemaShape>(
       await pollUntil(() => internals.isClaimed?.(runs.name, key) === true, DRAINING_DELAY_MS)
   }
 
-  /** Tries to acquire a task's lock. Returns false if an earlier run still holds it. */
+  /** Acquires a task's lock. Returns false if an earlier run still holds it. */
   const lock = async (key: string): Promise<boolean> => {
-    try {
-      locks.set(key, await runs.lock(key.slice(0, -TIMESTAMP_LENGTH), { timeoutMs: 0 }))
-      return true
-    } catch (error) {
-      if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') return false
-      throw error
+    const task = key.slice(0, -TIMESTAMP_LENGTH)
+    const deadline = performance.now() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS)
+    for (; ; await sleep(POLL_INTERVAL_MS)) {
+      try {
+        locks.set(key, await runs.lock(task, { timeoutMs: 0 }))
+        return true
+      } catch (error) {
+        if (messageOf(error).startsWith(`the lock '${task}' is not free`)) return false
+        // No holder is known before the first lock or during a failover, and no other server takes this run.
+        const isTransient = ['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_NO_QUORUM'].includes(codeOf(error))
+        if (!isTransient || performance.now() >= deadline) throw error
+      }
     }
   }
 
