@@ -32,6 +32,11 @@ export class BlockReports {
 
   forget(name: string): void {
     this.#phases.delete(name)
+    this.expire(name)
+  }
+
+  /** Withdraws the report of a peer that has stopped repeating it. */
+  expire(name: string): void {
     if (this.#blocked.delete(name)) this.version++
   }
 

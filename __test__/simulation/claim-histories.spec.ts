@@ -124,6 +124,23 @@ test('a claim that needs the quorum does not wait for blocked voters', async (t)
   }
 })
 
+test('a caller that gives up while its claim replicates to a blocked voter still wins', async (t) => {
+  const world = settled(1, 2)
+  const [coordinator, other] = world.members as [Member, Member]
+  world.needsQuorum = all
+  world.at(1_000, () => world.claim(coordinator, 'first'))
+  world.at(5_000, () => world.block(coordinator, 20_000))
+  const controller = new AbortController()
+  world.at(9_000, () => world.claim(other, 'job', { signal: controller.signal }))
+  const { write } = other
+  other.write = (...entry) => {
+    write(...entry)
+    controller.abort()
+  }
+  await world.run()
+  t.deepEqual(world.trues.get('job'), [other.name])
+})
+
 test('a report of a blocked coordinator gives the other side of a split no quorum', async (t) => {
   const world = settled(1, 2)
   const [coordinator, other] = world.members as [Member, Member]

@@ -12,6 +12,8 @@ import { Regions } from './regions.js'
 
 /** Longest time for which a member waits to meet its seeds (C0). */
 const MEET_MAX_MS = 5_250
+/** A report of a blocked event loop expires unless it is repeated (E3). */
+const REPORT_TTL_MS = 5_000
 /** Shared, because the timer of every request rejects, even after the answer, and stack traces are costly. */
 const GONE = new Error('gone')
 
@@ -35,6 +37,8 @@ export class Member implements QuorumHost {
   readonly limitReached = (): void => {}
   readonly roundTrips: RoundTrips
   readonly reports = new BlockReports()
+  /** When each peer's last report arrived. */
+  readonly #reportedAt = new Map<string, number>()
   readonly #peers: PeerView
   readonly #voters: ClaimVoters
   /** When this member last learned of a new member. */
@@ -187,6 +191,18 @@ export class Member implements QuorumHost {
     return entry === undefined || entry.until <= this.world.time ? undefined : entry.id
   }
 
+  receiveReport(name: string, phase: number, seen: number): void {
+    const { world } = this
+    const receivedAt = world.time
+    this.reports.receive(name, phase, seen)
+    this.#reportedAt.set(name, receivedAt)
+    world.at(REPORT_TTL_MS, () => {
+      if (this.#reportedAt.get(name) !== receivedAt) return
+      this.reports.expire(name)
+      this.ping()
+    })
+  }
+
   hasMet(): boolean {
     const { members, seeds, time } = this.world
     const isKnown = (seed: Member): boolean => this.view.has(seed) || !seed.isRunning
@@ -287,11 +303,12 @@ export class World extends Scheduler {
   meetsAt = 0
   /** Called when a member has got a key. */
   granted: (member: Member, key: string) => void = () => {}
-  /** Keys of which somebody crashed while it claimed them: it may have got them. */
+  /** Keys that may have no winner: a claimant crashed, or a split cut it off from a blocked voter (C10). */
   readonly lost = new Set<string>()
   /** The longest time that a claim took, without that for which its own member stood still. */
   longest = 0
   versions = 0
+  #hasSplit = false
 
   /** What one member sends to another arrives after a cut between them ends. */
   carry(ms: number, from: Member, to: Member, act: () => void): void {
@@ -361,7 +378,7 @@ export class World extends Scheduler {
       if (to === from) continue
       const seen = to.reports.status
       this.carry(this.upTo(this.upTo(5) < 1 ? this.staleReportMs : this.latencyMs), from, to, () => {
-        if (to.view.has(from)) to.reports.receive(from.name, status, seen)
+        if (to.view.has(from)) to.receiveReport(from.name, status, seen)
         to.ping()
       })
     }
@@ -388,6 +405,7 @@ export class World extends Scheduler {
 
   /** Splits some members from the rest. */
   split(side: readonly Member[], ms: number): void {
+    this.#hasSplit = true
     for (const member of side) this.cutOff(member, ms, side)
   }
 
@@ -452,8 +470,9 @@ export class World extends Scheduler {
       },
       (error) => {
         ended()
+        if (this.#hasSplit && /its key stays taken/.test(error.message)) this.lost.add(key)
         // It has left, or its caller did not want to wait longer.
-        if (member.isRunning && options.timeoutMs === undefined) this.failed.push(error)
+        else if (member.isRunning && options.timeoutMs === undefined) this.failed.push(error)
       },
     )
   }

@@ -1,5 +1,5 @@
 import { linkedAbortController } from '../common/abort.js'
-import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
+import { codeOf, HearsayError, throwIfAborted } from '../common/errors.js'
 import {
   type ClaimCall,
   type ClaimRequest,
@@ -175,10 +175,13 @@ export class QuorumClaim {
     return isQuorum(voters, (name) => answers.has(name) || host.isReportedBlocked(name)) ? 'yes' : 'later'
   }
 
-  /** Waits until the blocked voters have the claim in their state, for which they need no event loop. */
+  /**
+   * Waits until the blocked voters have the claim in their state, for which they need no event loop. The
+   * caller's timeout and signal no longer apply: the key is taken, so giving up would lose the job.
+   */
   async #replicate(lock: ClaimLock): Promise<void> {
     const host = this.#host
-    const isReplicated = await untilAborted(host.replicated(this.#key, this.#remainingMs()), this.#signal)
+    const isReplicated = await host.replicated(this.#key, REQUEST_TIMEOUT_MS)
     // Replication skips dead members, so it also succeeds on the minority side.
     if (isReplicated && lock.valid && isQuorum(host.lockVoters(), () => true)) return
     throw undecidedError(this.#key, 'it did not reach a quorum; its key stays taken until the TTL expires')
