@@ -27,7 +27,8 @@ const HISTORIES: [string, Faults][] = [
 ]
 for (const [where, regionsOf] of NETWORKS) {
   for (const [what, faults] of HISTORIES) {
-    test(`a key is granted once while ${what}${where}`, async (t) => {
+    // Serial, so that each timeout covers only the CPU time of its own test.
+    test.serial(`a key is granted once while ${what}${where}`, async (t) => {
       t.timeout(SEEDS * 2_000 + 60_000)
       let crashed = 0
       for (let seed = FROM; seed < FROM + SEEDS; seed++) {
@@ -68,7 +69,7 @@ async function repeatedKeys(faults: Faults): Promise<number> {
   return repeated
 }
 
-test('without the quorum, splits grant keys twice', async (t) => {
+test.serial('without the quorum, splits grant keys twice', async (t) => {
   t.timeout(120_000)
   t.true((await repeatedKeys({ splits: true })) > 0)
 })
@@ -135,7 +136,7 @@ test('a caller that gives up while its claim replicates to a blocked voter still
   const { write } = other
   other.write = (...entry) => {
     write(...entry)
-    controller.abort()
+    if (entry[0] === 'job') controller.abort()
   }
   await world.run()
   t.deepEqual(world.trues.get('job'), [other.name])
@@ -150,7 +151,7 @@ test('a report of a blocked coordinator gives the other side of a split no quoru
   world.at(8_000, () => world.claim(other, 'job'))
   const { write } = other
   other.write = (...entry) => {
-    world.split([other], 20_000)
+    if (entry[0] === 'job') world.split([other], 20_000)
     write(...entry)
   }
   world.at(10_000, () => world.claim(coordinator, 'job'))
