@@ -17,9 +17,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use hearsay_locks::types::{LastVote, SavedVote, VOTERS_MAX};
 use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId, NAME_BYTES_MAX};
 use hearsay_proto::saved_rows::{SavedPeer, VoterList, Write};
-use hearsay_proto::wire::{Field, SavedVoter, name_is_valid};
+use hearsay_proto::wire::{Field, Reader, SavedVoter, name_is_valid};
 
-use super::rows::vote_with_terms;
+use super::rows::read_terms;
 
 const CLUSTER: char = '\u{1}';
 const VOTE: char = '\u{2}';
@@ -56,13 +56,14 @@ pub(super) fn import(rows: Vec<Write>) -> Vec<Write> {
 fn import_vote(row: &SavedPeer, all: &BTreeMap<String, SavedPeer>) -> Option<Write> {
     let directory = row.name.strip_prefix(&id_name(VOTE, row.id)).filter(|digits| digits.len() == 16)?;
     let directory = u64::from_str_radix(directory, 16).ok()?;
-    // An earlier, longer vote may have left further parts. The decoder stops before them.
+    // Padding and the parts of an earlier, longer vote can follow the terms. They must not be read as marks.
     let parts = (0..all.len()).map_while(|part| all.get(&part_name(&row.name, part)));
     let bytes: Vec<u8> =
         parts.flat_map(|part| [part.generation.0, part.incarnation.0]).flat_map(u64::to_le_bytes).collect();
     let accepted = row.liveness == Liveness::Suspect;
     let vote = LastVote { id: row.id, group: row.incarnation.0, number: row.generation.0, accepted };
-    Some(vote_with_terms(directory, vote, &bytes))
+    let terms = read_terms(vote, &mut Reader::new(&bytes));
+    Some(Write::Vote { directory, saved: Box::new(SavedVote::new(vote, terms)) })
 }
 
 /// Assembles the newest voter list. A file that was merged from two directories can have two lists.

@@ -123,16 +123,21 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Builds the row of a vote. It includes the election terms at the start of `bytes`, if they are valid and
-/// belong to the vote. Optional marks follow, which earlier releases ignore: a byte of 1 for a graceful leave, another
-/// for a voter that was alone, and the IDs of the voters without storage.
-pub(super) fn vote_with_terms(directory: u64, vote: LastVote, bytes: &[u8]) -> Write {
-    let mut r = Reader::new(bytes);
-    let terms = VotedTerms::read(&mut r).ok().filter(|terms| {
+/// Reads the election terms of `vote`. Returns `None` if they are invalid or belong to another vote.
+pub(super) fn read_terms(vote: LastVote, r: &mut Reader<'_>) -> Option<VotedTerms> {
+    VotedTerms::read(r).ok().filter(|terms| {
         let found = (terms.current.group, terms.current.number, terms.accepted.is_some());
         found == (vote.group, vote.number, vote.accepted)
             && terms.check(&Limits { value_bytes_max: 0 }).is_ok()
-    });
+    })
+}
+
+/// Builds the row of a vote from the `bytes` that follow it: its terms, and then optional marks. These are a byte of 1
+/// for a graceful leave, another for a voter that was alone, and the IDs of the voters without storage. Version 0.1.0
+/// reads and writes only the first mark.
+fn vote_with_terms(directory: u64, vote: LastVote, bytes: &[u8]) -> Write {
+    let mut r = Reader::new(bytes);
+    let terms = read_terms(vote, &mut r);
     let mut marks = Reader::new(if terms.is_some() { r.rest() } else { &[] });
     let [has_left, was_alone] = [(); 2].map(|()| marks.u8() == Ok(1));
     let diskless = std::iter::from_fn(|| MemberId::read(&mut marks).ok()).take(2 * VOTERS_MAX).collect();
