@@ -93,7 +93,8 @@ test('health names the voter whose directory is missing, and a command that work
   t.regex(waits[0]?.remedy ?? '', /a copy or a restored backup does not count/)
 
   const env = { HEARSAY_HTTP: (await first.listen({ port: 0 })).url }
-  const { code, stderr } = await hearsay(command.split(' '), env)
+  // On a terminal, the command asks for this confirmation.
+  const { code, stderr } = await hearsay([...command.split(' '), '--yes'], env)
   t.is(code, 0, stderr)
   t.is(await first.lock('job', () => 'granted', wait), 'granted')
 })
