@@ -30,6 +30,7 @@ export class Activity {
 }
 
 const PORT = 7946
+const KEY = Buffer.alloc(32, 1).toString('base64')
 const WITH_BOOT_ID = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"'
 const ipOf = (host: number): string => `10.9.0.${host}`
 
@@ -178,7 +179,7 @@ export class Deployment {
     await worker.call('start', {
       name: worker.name,
       bind: `0.0.0.0:${PORT}`,
-      keys: ['none'],
+      keys: [KEY],
       seeds: this.hosts.map((host) => `${ipOf(host)}:${PORT}`),
       ...(this.setup.isManual && { locks: { bootstrap: 'manual' } }),
       ...this.#options,

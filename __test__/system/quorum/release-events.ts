@@ -11,13 +11,12 @@ const [BOOT_GAP_MS, SHORT_GAP_MS] = [13_000, 2_000]
 /** A delete may miss writes from just before a long separation, so the members first compare their states. */
 const COMPARE_MS = 8_000
 
-/** The options of docs/production/checklist.md. Every deployment has names and fixed ports. */
+/** The options of docs/production/checklist.md. Every deployment has names, fixed ports and a key. */
 const withChecklist = ({ events, setups }: Sequence): Sequence => ({
   events: events.map((event) => ({ ...event, title: `${event.title} (checklist)` })),
   setups,
   options: ({ hosts, storage }) => ({
     cluster: 'shop',
-    keys: [Buffer.alloc(32, 1).toString('base64')],
     bootstrapExpect: (hosts >> 1) + 1,
     deploymentSize: hosts === 2 && !storage ? 2 : undefined,
   }),
