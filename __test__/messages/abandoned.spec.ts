@@ -61,7 +61,6 @@ for (const [where, index] of [
 for (const [when, options, loss] of [
   ['with keys', { keys: [KEY] }, 0],
   ['with packet loss', {}, 0.3],
-  ['without UDP', {}, 1],
 ] as const) {
   test.serial(`an abort reaches the responder's signal ${when}, and logs no failure`, async (t) => {
     const errors: unknown[] = []

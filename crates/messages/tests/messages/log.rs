@@ -282,6 +282,22 @@ fn expired_requests_free_queue_capacity_while_no_stream_is_open() {
     assert!(request(Mono(0) + LONG));
 }
 
+/// [`Net`] has no gossip engine, so it drops the copy of a notice that goes by datagram.
+#[test]
+fn notice_of_abandoned_requests_arrives_without_udp() {
+    let mut net = Net::new(2);
+    let (now, to) = (net.now, (MemberId(2), Arc::from("m2")));
+    let numbers = [(); 500].map(|()| net.messenger(1).request(now, to.clone(), "t", b"", LONG).unwrap());
+    net.run(SHORT);
+    let now = net.now;
+    numbers[1..].iter().for_each(|number| net.messenger(1).abandon_request(now, *number));
+    net.run(SHORT);
+    let (responder, Received(.., tickets)) = &net.members[&2];
+    let wanted: Vec<u64> =
+        tickets.iter().copied().filter(|ticket| !responder.is_abandoned(*ticket)).collect();
+    assert_eq!((tickets.len(), &wanted[..]), (500, &tickets[..1]));
+}
+
 #[test]
 fn query_does_not_wait_for_a_member_that_is_already_gone() {
     let mut messenger = alone(&[2]);
