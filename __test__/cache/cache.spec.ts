@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import test from 'ava'
@@ -118,6 +119,25 @@ test.serial('a load error rejects all waiting calls with its cause, and is not c
   for (const one of outcomes) t.regex(String((one as PromiseRejectedResult).reason), /the database is down/)
   isDown = false
   t.is(await caches[0]?.get('x'), 'x')
+})
+
+test.serial('all caches share one AsyncLocalStorage, which tells their keys apart', async (t) => {
+  await using tc = await createSteadyCluster(1)
+  const [only] = tc.clusters as [Cluster]
+  const { run } = AsyncLocalStorage.prototype
+  const storages = new Set<unknown>()
+  AsyncLocalStorage.prototype.run = function (this: unknown, ...args: Parameters<typeof run>) {
+    if (Object.hasOwn(Object(args[0]), 'hasEnded')) storages.add(this)
+    return Reflect.apply(run, this, args)
+  } as typeof run
+  t.teardown(() => Object.assign(AsyncLocalStorage.prototype, { run }))
+  const inner: Cache<unknown> = cache(only, 'inner', {
+    load: (key) => (key === 'cycle' ? outer.get(key) : key),
+  })
+  const outer: Cache<unknown> = cache(only, 'outer', { load: (key) => inner.get(key) })
+  t.is(await outer.get('x'), 'x')
+  await t.throwsAsync(outer.get('cycle'), { code: 'ERR_HEARSAY_LOAD' })
+  t.is(storages.size, 1)
 })
 
 test.serial(

@@ -40,10 +40,19 @@ interface LoadTimes {
  * keep its async context afterwards.
  */
 interface LoadCall {
+  handler: MissHandler
   key: string
   hasEnded: boolean
   outer: LoadCall | undefined
 }
+
+/**
+ * The load in whose async context the current code runs. All caches share it, because Node.js 20 and 22 copy
+ * the store of each enabled `AsyncLocalStorage` to every promise of the process.
+ */
+const currentLoad = /* @__PURE__ */ new AsyncLocalStorage<LoadCall>()
+/** Number of loads in progress, in all caches. */
+let runningLoadCount = 0
 
 /**
  * Handles local cache misses. It queries the key's owner, which returns either the value or a token that
@@ -55,10 +64,6 @@ export class MissHandler {
   readonly #peers: Peers
   readonly #owner: Owner
   readonly #times: LoadTimes
-  /** The load in whose async context the current code runs. */
-  readonly #currentLoad = new AsyncLocalStorage<LoadCall>()
-  /** Number of loads in progress. */
-  #runningLoadCount = 0
   readonly counts = { owner: 0, stale: 0, loads: 0, loadErrors: 0, loadMs: 0 }
 
   constructor(clock: Clock, memory: Memory, peers: Peers, owner: Owner, times: LoadTimes) {
@@ -90,8 +95,8 @@ export class MissHandler {
 
   /** Returns an error if the caller is the `load` of this same key, which would deadlock. */
   #deadlockError(key: string): HearsayError | undefined {
-    for (let run = this.#currentLoad.getStore(); run !== undefined; run = run.outer) {
-      if (run.hasEnded || run.key !== key) continue
+    for (let run = currentLoad.getStore(); run !== undefined; run = run.outer) {
+      if (run.hasEnded || run.handler !== this || run.key !== key) continue
       const text = `the load of '${key}' requests the same key, which would deadlock`
       return new HearsayError('ERR_HEARSAY_LOAD', text)
     }
@@ -246,12 +251,12 @@ export class MissHandler {
         return controller().signal
       },
     }
-    let outer = this.#currentLoad.getStore()
+    let outer = currentLoad.getStore()
     while (outer?.hasEnded) outer = outer.outer
-    const run: LoadCall = { key, hasEnded: false, outer }
-    this.#runningLoadCount++
+    const run: LoadCall = { handler: this, key, hasEnded: false, outer }
+    runningLoadCount++
     try {
-      const loaded = this.#currentLoad.run(run, async () => ({ value: await load(key, loading) }))
+      const loaded = currentLoad.run(run, async () => ({ value: await load(key, loading) }))
       const found = await this.#clock.within(loaded, loadMs)
       if (found === undefined) {
         const text = `the load of '${key}' took longer than ${loadMs} ms`
@@ -273,7 +278,7 @@ export class MissHandler {
       this.counts.loadMs += this.#clock.now() - began
       // Disable the `AsyncLocalStorage` after the last load. While it is enabled, Node.js 20 and 22 call its
       // hooks for every promise of the process.
-      if (--this.#runningLoadCount === 0) this.#currentLoad.disable()
+      if (--runningLoadCount === 0) currentLoad.disable()
     }
   }
 }
