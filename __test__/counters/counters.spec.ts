@@ -11,6 +11,7 @@ import { child } from '../support/child.js'
 import { seeded } from '../support/seeded.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, extendLeases } from '../support/steady.js'
+import { countCalls } from '../support/turns.js'
 import { until } from '../support/until.js'
 import { DAY } from './model.js'
 
@@ -326,6 +327,37 @@ test('get() caches its sum, and sums stay exact beyond 2^53', async (t) => {
   t.true(scans <= 1 + (performance.now() - began) / 1_000, `${scans} scans`)
   for (let i = 0; i < 2; i++) set.add('big', -Number.MAX_SAFE_INTEGER)
   t.is(set.get('big'), 2)
+})
+
+test('entries() scans the state once, and agrees with get()', async (t) => {
+  await using cluster = await Cluster.start()
+  const set = counters(cluster, 'views')
+  const { state } = cluster.namespace('counters/views')
+  const stored = {
+    '\0': 3,
+    'folded\0': [5, '10'],
+    'folded\x005\0run': '100',
+    'folded\x006\0run': '1',
+    'floored\x003\0run': '100',
+    'floored\x004\0run': '2',
+    'stray\0base': [5, '100'],
+  }
+  for (const [key, value] of Object.entries(stored)) state.set(key, value)
+  for (let n = 0; n < 100; n++) set.add(`page/${n}`)
+  set.flush()
+  set.add('page/0')
+  const scans = countCalls(state, 'entries')
+  const entries = set.entries()
+  t.deepEqual([scans(), entries.length], [1, 102])
+  t.deepEqual(entries.slice(0, 3), [
+    ['floored', 2],
+    ['folded', 11],
+    ['page/0', 2],
+  ])
+  t.deepEqual(
+    entries,
+    entries.map(([key]) => [key, set.get(key)]),
+  )
 })
 
 test('invalid arguments throw a typed error, and malformed entries are ignored', async (t) => {

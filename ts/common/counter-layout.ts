@@ -21,9 +21,16 @@ export const isSum = (value: unknown): value is string =>
 export const isBase: Shape<Base> = tupleOf<Base>(isPeriod, isSum)
 
 /** Extracts the counter's key from the state key of one of its entries. */
-export const counterKeyOf = (stateKey: string): string => stateKey.split('\0', 1)[0] ?? ''
+export function counterKeyOf(stateKey: string): string {
+  const end = stateKey.indexOf('\0')
+  return end < 0 ? stateKey : stateKey.slice(0, end)
+}
+
 /** Extracts the period number from a state key of the form `KEY \0 PERIOD \0 RUN`; NaN for other keys. */
-export const periodOf = (stateKey: string): number => Number.parseInt(stateKey.split('\0', 2)[1] ?? '', 10)
+export function periodOf(stateKey: string): number {
+  const start = stateKey.indexOf('\0') + 1
+  return start === 0 ? Number.NaN : Number.parseInt(stateKey.slice(start), 10)
+}
 
 /** Adds up the entries of one counter (N3). They must come in key order, which puts the base first. */
 export class CounterTotal {
@@ -41,7 +48,7 @@ export class CounterTotal {
 
   add(stateKey: string, value: unknown): void {
     const period = periodOf(stateKey)
-    if (Number.isNaN(period) && isBase(value)) {
+    if (stateKey.indexOf('\0') === stateKey.length - 1 && isBase(value)) {
       this.upTo = value[0]
       this.lastPeriod = value[0]
       this.sum = BigInt(value[1])

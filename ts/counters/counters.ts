@@ -125,10 +125,11 @@ export class ClusterCounters implements Counters {
 
   entries(options?: { prefix?: string | undefined }): [string, number][] {
     const { prefix = '' } = argument(entriesOptions, options ?? {}, 'entries')
-    const keys = this.#ledger.keys(prefix)
+    const totals = this.#ledger.totals(prefix)
+    const keys = new Set(totals.keys())
     for (const key of this.#pendingAdditions.keys()) if (key.startsWith(prefix)) keys.add(key)
     const sumOf = (key: string): number =>
-      Number(this.#ledger.read(key).sum + (this.#pendingAdditions.get(key) ?? 0n))
+      Number((totals.get(key)?.sum ?? 0n) + (this.#pendingAdditions.get(key) ?? 0n))
     const entries = [...keys].sort().map((key): [string, number] => [key, sumOf(key)])
     return entries.filter(([, sum]) => sum !== 0)
   }

@@ -1,5 +1,6 @@
 import {
   type Base,
+  CounterTotal,
   counterKeyOf,
   FLOOR_KEY,
   isBase,
@@ -9,6 +10,7 @@ import {
   periodOf,
 } from '../common/counter-layout.js'
 import { codeOf } from '../common/errors.js'
+import { getOrMake } from '../common/maps.js'
 import type { WaitOptions } from '../common/wait.js'
 import type { Inbound } from '../messages/inbound.js'
 import type { State } from '../state/state.js'
@@ -79,9 +81,19 @@ export class Ledger {
     return { upTo, parts, sum: BigInt(folded) + sumOfParts(parts) }
   }
 
+  /** Adds up all counters whose keys start with `prefix`, in one scan of the state. */
+  totals(prefix: string): Map<string, CounterTotal> {
+    const [totals, floor] = [new Map<string, CounterTotal>(), this.#floor]
+    const isEntry = (value: unknown): value is unknown => isSum(value) || isBase(value) || isPeriod(value)
+    for (const [stateKey, value] of this.#host.inbound.entries(prefix, isEntry))
+      getOrMake(totals, counterKeyOf(stateKey), () => new CounterTotal(floor)).add(stateKey, value)
+    totals.delete('')
+    return totals
+  }
+
   /** Lists the keys of all counters that have entries in the shared state. */
-  keys(prefix = ''): Set<string> {
-    const keys = new Set(this.#host.state.keys({ prefix }).map(counterKeyOf))
+  keys(): Set<string> {
+    const keys = new Set(this.#host.state.keys({}).map(counterKeyOf))
     keys.delete('')
     return keys
   }
