@@ -113,7 +113,7 @@ test('cleared sessions return on every server, and earlier logouts stay', async 
   await onA.clear(60_000)
   t.notRegex((await restore(a, '--dry-run')).stdout, /SECRET/)
   t.like(await restore(a, '--overwrite'), { code: 0 })
-  t.deepEqual([onA.ids(), onB.ids()], [['SECRET'], ['SECRET']])
+  t.deepEqual([await onA.ids(), await onB.ids()], [['SECRET'], ['SECRET']])
   t.deepEqual(state.keys(), ['+x', '-x'], 'similar keys of the application are not logout markers')
 })
 

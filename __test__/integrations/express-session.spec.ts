@@ -20,6 +20,7 @@ import { hostOf } from '../../ts/state/state.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
+import { countCalls, mostPerTurn } from '../support/turns.js'
 import { until } from '../support/until.js'
 
 /** A long timeout, because busy machines respond slowly. */
@@ -426,6 +427,23 @@ async function withoutReplication(t: ExecutionContext) {
   return { sessions: sessionsOf(web, 'express-session'), login, remove, deliver }
 }
 
+test.serial('length, all and clear handle one page of sessions per turn of the event loop', async (t) => {
+  await using tc = await createSteadyCluster(1)
+  const [store] = stores(tc.clusters) as [HearsaySessions]
+  const { state } = (tc.clusters[0] as Cluster).namespace('express-session', { codec: 'json' })
+  for (let n = 0; n < 2_500; n++) state.set(`+${n}`, { at: Date.now(), data: { n } })
+  const [lookups, markers] = [countCalls(state, 'has'), countCalls(state, 'set')]
+  const results: SessionData[] = []
+  for (const call of ['length', 'all', 'clear', 'length'] as const) {
+    const most = await mostPerTurn(call === 'clear' ? markers : lookups, async () =>
+      results.push(await invoke(store, call)),
+    )
+    t.is(most, results.length < 4 ? 1_000 : 0, call)
+  }
+  const [before, all, , after] = results
+  t.deepEqual([before, new Set(all?.map(({ n }: SessionData) => n)).size, after], [2_500, 2_500, 0])
+})
+
 test('a tombstone hides only earlier direct writes', async (t) => {
   const { sessions, login, remove, deliver } = await withoutReplication(t)
   for (const fate of ['expired', 'deleted']) {
@@ -439,7 +457,7 @@ test('a tombstone hides only earlier direct writes', async (t) => {
     await remove(`fresh, ${fate}`, fate)
     await deliver(await login(`fresh, ${fate}`))
   }
-  t.deepEqual(sessions.ids(), ['fresh, expired', 'fresh, deleted'])
+  t.deepEqual(await sessions.ids(), ['fresh, expired', 'fresh, deleted'])
 })
 
 test('a tombstone does not hide a later write from a server whose clock is behind', async (t) => {

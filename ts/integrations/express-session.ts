@@ -181,12 +181,7 @@ export class HearsaySessions extends Store {
 
   /** Lists all sessions, each with its ID in `id`. */
   all(callback: (error: unknown, sessions?: SessionData[]) => void): void {
-    this.#runWithCallback((sessions) => {
-      return sessions.ids().flatMap((id) => {
-        const found = sessions.get(id)
-        return found === undefined ? [] : [{ ...found, id }]
-      })
-    }, callback)
+    this.#runWithCallback((sessions) => sessions.all(), callback)
   }
 
   /** Lists the IDs of all sessions. */
@@ -196,7 +191,7 @@ export class HearsaySessions extends Store {
 
   /** Counts the sessions. */
   length(callback: (error: unknown, length?: number) => void): void {
-    this.#runWithCallback((sessions) => sessions.ids().length, callback)
+    this.#runWithCallback(async (sessions) => (await sessions.ids()).length, callback)
   }
 
   /** Destroys all sessions. */

@@ -7,6 +7,7 @@ import { isString } from '../../../common/shapes.js'
 import { TTL_MAX_MS } from '../../../common/ttl.js'
 import type { Inbound } from '../../../messages/inbound.js'
 import { hostOf, type State } from '../../../state/state.js'
+import { keyPages } from '../pages.js'
 import {
   decodeRank,
   encodeFields,
@@ -44,8 +45,9 @@ export class SessionReplica {
     this.#inbound = inbound
   }
 
-  ids(): string[] {
-    return this.#state.keys({ prefix: SESSION_PREFIX }).map((key) => key.slice(SESSION_PREFIX.length))
+  async *idPages(): AsyncGenerator<string[]> {
+    for await (const keys of keyPages(this.#state, SESSION_PREFIX))
+      yield keys.map((key) => key.slice(SESSION_PREFIX.length))
   }
 
   get(sid: string): StoredSession | undefined {
