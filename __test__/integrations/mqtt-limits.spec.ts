@@ -7,15 +7,17 @@ import { Aedes } from 'aedes'
 import test, { type ExecutionContext } from 'ava'
 import mqtt, { connectAsync, type IClientOptions, type MqttClient } from 'mqtt'
 import type { Cluster } from '../../ts/index.js'
+import { values } from '../../ts/integrations/common/values.js'
 import {
   HearsayEmitter,
   HearsayPersistence,
   type PersistenceOptions,
 } from '../../ts/integrations/mqemitter.js'
-import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
+import { createTopicMatcher, TopicTree } from '../../ts/integrations/mqtt/topic-tree.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { seeded } from '../support/seeded.js'
 import { staggerTests } from '../support/stagger.js'
+import { countCalls, mostPerTurn } from '../support/turns.js'
 import { until } from '../support/until.js'
 
 process.removeAllListeners('warning')
@@ -346,13 +348,13 @@ test.serial('subscriptions with many levels take little memory', (t) => {
     runInNewContext('gc')()
     return process.memoryUsage().heapUsed
   }
-  const [all, before] = [new Subscriptions(), heap()]
+  const [all, before] = [new TopicTree<{ topic: string; qos: number }>(), heap()]
   for (let i = 0; i < 1_000; i++) all.add('c', { topic: `${i >> 1}${'/'.repeat(98)}${i % 2}`, qos: 1 })
   t.true(heap() - before < 3_000_000)
   t.is(all.match(`7${'/'.repeat(98)}1`).length, 1)
 })
 
-test('Subscriptions.match() agrees with a naive matcher under random adds and removes', (t) => {
+test('TopicTree.match() agrees with a naive matcher under random adds and removes', (t) => {
   const random = seeded(1)
   const words = (from: string[]): string[] =>
     Array.from(
@@ -364,7 +366,7 @@ test('Subscriptions.match() agrees with a naive matcher under random adds and re
     (head === undefined || word === undefined
       ? head === word
       : (head === '+' || head === word) && matches(tail, rest))
-  const [all, filters] = [new Subscriptions(), [] as string[]]
+  const [all, filters] = [new TopicTree<{ topic: string; qos: number }>(), [] as string[]]
   for (let i = 0; i < 5_000; i++) {
     const filter = [...words(['a', 'b', '', '+']), '#']
       .slice(random() < 0.1 ? 1 : 0, random() < 0.3 ? 5 : -1)
@@ -377,6 +379,68 @@ test('Subscriptions.match() agrees with a naive matcher under random adds and re
     const found = all.match(topic.join('/')).map(([, one]) => one.topic)
     t.deepEqual(found.sort(), filters.filter((one) => matches(one.split('/'), topic)).sort())
   }
+})
+
+test('TopicTree.select() agrees with match() under random adds and removes', (t) => {
+  const random = seeded(2)
+  const levels = (from: string[]): string[] =>
+    Array.from(
+      { length: 1 + Math.floor(random() * 4) },
+      () => from[Math.floor(random() * from.length)] as string,
+    )
+  const [tree, topics] = [new TopicTree(), new Set<string>()]
+  for (let i = 0; i < 2_000; i++) {
+    const topic = topics.size > 30 * random() ? ([...topics][0] as string) : levels(['a', '$b', '']).join('/')
+    if (topics.delete(topic)) tree.remove(topic, topic)
+    else {
+      topics.add(topic)
+      tree.add(topic, { topic })
+    }
+    const filter = [...levels(['a', '$b', '', '+']), '#']
+      .slice(random() < 0.2 ? 1 : 0, random() < 0.4 ? 5 : -1)
+      .join('/')
+    t.deepEqual(tree.select(filter).sort(), [...topics].filter(createTopicMatcher([filter])).sort(), filter)
+  }
+})
+
+test.serial('a wildcard filter reads only the retained messages that match, on every broker', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const { persistence: writer } = await broker(t, a)
+  const retain = (topic: string, payload: string) => writer.storeRetained({ topic, payload })
+  const topicsAt = async (persistence: HearsayPersistence, ...filters: string[]): Promise<string[]> =>
+    (await persistence.createRetainedStreamCombi(filters).toArray()).map(({ topic }) => topic).sort()
+  for (let id = 0; id < 1_200; id++) await retain(`device/${id}/status`, 'on')
+  await tc.converged({ timeoutMs: 60_000 })
+  const { persistence: reader } = await broker(t, b)
+  t.is((await topicsAt(reader, '#')).length, 1_200)
+
+  await retain('device/7/status', '')
+  await retain('device/7/battery', 'low')
+  const expected = ['device/7/battery', 'device/8/status']
+  const filters = ['device/7/#', 'device/8/+', '+/+/battery']
+  t.deepEqual(await topicsAt(writer, ...filters), expected)
+  await until(async () => `${await topicsAt(reader, ...filters)}` === `${expected}`)
+  const { state } = b.namespace('mqtt', { codec: values })
+  const [reads, scans] = [countCalls(state, 'get'), countCalls(state, 'entries')]
+  await topicsAt(reader, 'device/8/#', 'device/9/+')
+  t.deepEqual([reads(), scans()], [2, 0])
+})
+
+test.serial('the sweep of wills reads one page per turn of the event loop', async (t) => {
+  await using tc = await createTestCluster(1)
+  const cluster = tc.clusters[0] as Cluster
+  const persistence = new HearsayPersistence(cluster)
+  for (let n = 0; n < 2_500; n++) {
+    persistence.broker = { id: n % 500 === 0 ? 'gone' : 'live' }
+    await persistence.putWill({ id: `${n}` }, { topic: 'wills', payload: `${n}` })
+  }
+  const reads = countCalls(cluster.namespace('mqtt', { codec: values }).state, 'get')
+  const orphans: string[] = []
+  const sweep = () =>
+    persistence.streamWill({ live: 1 }).forEach(({ clientId }) => void orphans.push(clientId))
+  t.deepEqual([await mostPerTurn(reads, sweep), reads()], [1_000, 2_500])
+  t.deepEqual(orphans.sort(), ['0', '1000', '1500', '2000', '500'])
 })
 
 test('a broker that outlives its member emits no error when it looks for wills', async (t) => {

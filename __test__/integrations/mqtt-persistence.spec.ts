@@ -6,7 +6,7 @@ import { connect, connectAsync, type MqttClient } from 'mqtt'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { HearsayPersistence } from '../../ts/integrations/mqtt/persistence.js'
-import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
+import { TopicTree } from '../../ts/integrations/mqtt/topic-tree.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
@@ -164,8 +164,8 @@ test('subscription changes and retained messages are visible at other brokers', 
   t.deepEqual(await retained(), ['marker'], 'an empty payload deletes the retained message')
 })
 
-test('Subscriptions matches MQTT wildcards, and is empty after all removals', (t) => {
-  const all = new Subscriptions()
+test('TopicTree matches MQTT wildcards, and is empty after all removals', (t) => {
+  const all = new TopicTree<{ topic: string; qos: number }>()
   const topics = ['a/b', 'a/+', 'a/#', '#', '+/b', 'a', 'a/b/c', '+']
   for (const topic of topics) all.add('c', { topic, qos: 1 })
   const matched = (topic: string): string[] => all.match(topic).map(([, one]) => one.topic)
@@ -174,5 +174,5 @@ test('Subscriptions matches MQTT wildcards, and is empty after all removals', (t
   t.deepEqual(matched('x/y/z'), ['#'])
   for (const topic of topics) all.remove('c', topic)
   all.remove('c', 'unknown/topic')
-  t.deepEqual(all, new Subscriptions())
+  t.deepEqual(all, new TopicTree<{ topic: string; qos: number }>())
 })

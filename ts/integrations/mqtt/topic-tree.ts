@@ -1,28 +1,22 @@
-/** A subscription of an MQTT client. */
-export interface Subscription {
-  topic: string
-  qos: number
-}
-
 /**
- * A node in the radix tree of MQTT topic filters. Consecutive topic levels without a branch share one node,
- * so that a filter with many levels does not need many nodes.
+ * A node in the radix tree of MQTT topics or filters. Consecutive topic levels without a branch share one node,
+ * so that a topic with many levels does not need many nodes.
  */
 interface TreeNode<T> {
   /** The topic levels between the parent and this node. */
   levels: string[]
   /** The child nodes, keyed by the first of their topic levels. */
   children?: Map<string, TreeNode<T>> | undefined
-  /** The subscriptions whose filter ends at this node, by client. */
-  subscribers?: Map<string, T> | undefined
+  /** The entries whose topic ends at this node, by ID. */
+  entries?: Map<string, T> | undefined
 }
 
-/** An index of subscriptions by topic filter, which matches a topic without scanning all of them. */
-export class Subscriptions<T extends Subscription> {
+/** An index of subscriptions by their filters, or of messages by their topics. A lookup visits only what can match. */
+export class TopicTree<T extends { topic: string }> {
   readonly #root: TreeNode<T> = { levels: [] }
 
-  add(client: string, subscription: T): void {
-    const levels = subscription.topic.split('/')
+  add(id: string, entry: T): void {
+    const levels = entry.topic.split('/')
     let node = this.#root
     for (let depth = 0; depth < levels.length; depth += node.levels.length) {
       const level = levels[depth] as string
@@ -33,11 +27,11 @@ export class Subscriptions<T extends Subscription> {
       if (mismatchAt !== -1) splitNode(child, mismatchAt)
       node = child
     }
-    node.subscribers ??= new Map()
-    node.subscribers.set(client, subscription)
+    node.entries ??= new Map()
+    node.entries.set(id, entry)
   }
 
-  remove(client: string, topic: string): void {
+  remove(id: string, topic: string): void {
     const levels = topic.split('/')
     let [parent, node] = [this.#root, this.#root]
     for (let depth = 0; depth < levels.length; depth += node.levels.length) {
@@ -47,8 +41,8 @@ export class Subscriptions<T extends Subscription> {
       parent = node
       node = child
     }
-    if (!node.subscribers?.delete(client) || node.subscribers.size > 0) return
-    node.subscribers = undefined
+    if (!node.entries?.delete(id) || node.entries.size > 0) return
+    node.entries = undefined
     if (node.children?.size) mergeWithOnlyChild(node)
     else {
       parent.children?.delete(node.levels[0] as string)
@@ -57,10 +51,10 @@ export class Subscriptions<T extends Subscription> {
   }
 
   /**
-   * Lists the subscriptions that match a topic, with their clients. A leading wildcard matches no `$` topic
+   * In a tree of filters, lists the entries that match a topic. A leading wildcard matches no `$` topic
    * (MQTT-4.7.2-1).
    */
-  match(topic: string): [client: string, subscription: T][] {
+  match(topic: string): [id: string, entry: T][] {
     const levels = topic.split('/')
     const found: [string, T][] = []
     const queue: [TreeNode<T>, number][] = [[this.#root, 0]]
@@ -70,8 +64,7 @@ export class Subscriptions<T extends Subscription> {
       const fits = (expected: string, index: number): boolean =>
         expected === '+' || expected === levels[start + index] || start + index === depth
       if (depth > levels.length || !node.levels.every(fits)) continue
-      if (isMultiLevel || depth === levels.length)
-        for (const entry of node.subscribers ?? []) found.push(entry)
+      if (isMultiLevel || depth === levels.length) for (const entry of node.entries ?? []) found.push(entry)
       if (isMultiLevel || node.children === undefined) continue
       const wildcards = depth === 0 && topic.startsWith('$') ? [] : ['+', '#']
       for (const level of new Set([levels[depth] ?? '#', ...wildcards])) {
@@ -81,12 +74,35 @@ export class Subscriptions<T extends Subscription> {
     }
     return found
   }
+
+  /** In a tree of topics, lists the IDs of the entries that a filter matches, by the same rules as `match`. */
+  select(filter: string): string[] {
+    const levels = filter.split('/')
+    const isMultiLevel = levels.at(-1) === '#'
+    if (isMultiLevel) levels.pop()
+    const found: string[] = []
+    const queue: [TreeNode<T>, number][] = [[this.#root, 0]]
+    const fits = (level: string, depth: number): boolean => {
+      const isWildcard = depth < levels.length ? levels[depth] === '+' : isMultiLevel
+      return isWildcard ? depth > 0 || !level.startsWith('$') : levels[depth] === level
+    }
+    for (const [node, start] of queue) {
+      if (!node.levels.every((level, index) => fits(level, start + index))) continue
+      const depth = start + node.levels.length
+      if (depth >= levels.length) for (const id of node.entries?.keys() ?? []) found.push(id)
+      const next = levels[depth] ?? (isMultiLevel ? '+' : undefined)
+      if (next === undefined || node.children === undefined) continue
+      for (const child of next === '+' ? node.children.values() : [node.children.get(next)])
+        if (child !== undefined) queue.push([child, depth])
+    }
+    return found
+  }
 }
 
 /** Returns a function that checks whether a topic matches any of these filters. */
 export function createTopicMatcher(filters: Iterable<string>): (topic: string) => boolean {
-  const all = new Subscriptions()
-  for (const topic of filters) all.add('', { topic, qos: 0 })
+  const all = new TopicTree()
+  for (const topic of filters) all.add('', { topic })
   return (topic) => all.match(topic).length > 0
 }
 
@@ -95,12 +111,12 @@ function splitNode<T>(node: TreeNode<T>, index: number): void {
   const rest = { ...node, levels: node.levels.slice(index) }
   node.levels = node.levels.slice(0, index)
   node.children = new Map([[rest.levels[0] as string, rest]])
-  node.subscribers = undefined
+  node.entries = undefined
 }
 
-/** Merges a node that has no subscriptions with its only child. */
+/** Merges a node that has no entries with its only child. */
 function mergeWithOnlyChild<T>(node: TreeNode<T>): void {
-  if (node.subscribers !== undefined || node.children?.size !== 1) return
-  const [{ levels, children, subscribers }] = [...node.children.values()] as [TreeNode<T>]
-  Object.assign(node, { levels: node.levels.concat(levels), children, subscribers })
+  if (node.entries !== undefined || node.children?.size !== 1) return
+  const [{ levels, children, entries }] = [...node.children.values()] as [TreeNode<T>]
+  Object.assign(node, { levels: node.levels.concat(levels), children, entries })
 }

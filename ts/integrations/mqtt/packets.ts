@@ -1,0 +1,70 @@
+import { createHash } from 'node:crypto'
+import {
+  either,
+  isBuffer,
+  isCount,
+  isNumber,
+  isString,
+  oneOf,
+  optional,
+  recordOf,
+  type Shape,
+} from '../../common/shapes.js'
+
+/** The fields of an aedes packet that the persistence uses. */
+export interface Packet {
+  cmd?: string
+  topic: string
+  payload: Buffer | string
+  qos?: number
+  brokerId?: string
+  brokerCounter?: number
+  messageId?: number | undefined
+  clientId?: string
+  length?: number
+  retain?: boolean
+}
+
+/** A client of a broker. */
+export interface Client {
+  id: string
+  /** The subscriptions that the broker has granted to this connection, by topic filter. */
+  subscriptions?: object
+}
+
+/** The fields of an aedes broker that the persistence uses. */
+export interface Broker {
+  id: string
+  /** The connected clients, by ID. */
+  clients?: Record<string, { subscriptions?: object; publish(packet: Packet, done: () => void): void }>
+  /** The broker's emitter. It queues new messages while `current` is at least `concurrency`. */
+  mq?: { current?: number; concurrency?: number }
+}
+
+/** A subscription of an MQTT client. */
+export interface Subscription {
+  topic: string
+  qos: number
+}
+
+const ids = { brokerId: optional(isString), brokerCounter: optional(isNumber), messageId: optional(isCount) }
+export const isPacket: Shape<Packet> = recordOf<Packet>({
+  ...ids,
+  cmd: optional(oneOf('publish')),
+  topic: isString,
+  payload: either(isString, isBuffer),
+  qos: optional(isNumber),
+  clientId: optional(isString),
+})
+export const isPubrel: Shape<Packet> = recordOf<Packet>({ ...ids, cmd: oneOf('pubrel') })
+
+/** Copies a packet for storage, without its wire length. */
+export function copyForStorage(packet: Packet): Packet {
+  const { length: _, ...rest } = packet
+  return rest
+}
+
+/** Turns a client ID or a topic into a part of a state key, with a fixed length and without `/`. */
+export function hash(text: string): string {
+  return createHash('sha256').update(text).digest('base64url')
+}
