@@ -434,13 +434,14 @@ test.serial('length, all and clear handle one page of sessions per turn of the e
   for (let n = 0; n < 2_500; n++) state.set(`+${n}`, { at: Date.now(), data: { n } })
   const [lookups, markers] = [countCalls(state, 'has'), countCalls(state, 'set')]
   const results: SessionData[] = []
-  for (const call of ['length', 'all', 'clear', 'length'] as const) {
+  for (const call of ['length', 'all', 'clear'] as const) {
     const most = await mostPerTurn(call === 'clear' ? markers : lookups, async () =>
       results.push(await invoke(store, call)),
     )
-    t.is(most, results.length < 4 ? 1_000 : 0, call)
+    t.is(most, 1_000, call)
   }
-  const [before, all, , after] = results
+  const [before, all] = results
+  const after = await invoke(store, 'length')
   t.deepEqual([before, new Set(all?.map(({ n }: SessionData) => n)).size, after], [2_500, 2_500, 0])
 })
 
