@@ -68,7 +68,7 @@ export class Replica {
     input: Input<M>,
     options?: { timeoutMs: number; signal: AbortSignal },
   ): Promise<Result<M>> {
-    const answer = await this.#cluster.request(member, method, { version, input }, options)
+    const answer = await this.#cluster.request(member, method as string, { version, input }, options)
     if (answer === 'rejected') throw new Rejected(`${member} rejected version ${version} of the roster`)
     return (answer as { result: Result<M> }).result
   }
@@ -83,7 +83,7 @@ export class Replica {
   }
 
   #respond<M extends keyof Methods>(method: M, run: (input: Input<M>) => ReturnType<Methods[M]>): void {
-    this.#cluster.respond(method, async (request) => {
+    this.#cluster.respond(method as string, async (request) => {
       const { version, input } = request as { version: number; input: Input<M> }
       return this.roster.accepts(version) ? { result: await run(input) } : 'rejected'
     })
