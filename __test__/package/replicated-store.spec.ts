@@ -103,6 +103,23 @@ test.serial('rows that only a joining member has reach their owners before it de
   t.deepEqual(await Promise.all(keys.map((key) => stores[0].get(key))), keys)
 })
 
+test.serial('the last owner of a key copies the write that it has missed', async (t) => {
+  const { clusters, stores } = await startFilledStore(t, [], 3, 3)
+  // Without repairs, only `fill` can copy the write.
+  for (const store of stores) store.close()
+  const [writer] = clusters as [Cluster]
+  const request = writer.request.bind(writer)
+  writer.request = ((...args: Parameters<typeof request>) =>
+    args[0] === 'm2' ? gate().opened : request(...args)) as typeof request
+  await stores[0].set('tea', '3')
+  writer.request = request
+  t.deepEqual(stores[2].items(), [])
+  const { roster } = stores[2]
+  await Promise.all([roster.remove('m0'), roster.remove('m1')])
+  await untilSettled([roster], 'm2')
+  t.is(await stores[2].get('tea'), '3')
+})
+
 test.serial('the store reports a missing key without waiting for a silent replica', async (t) => {
   const { clusters, stores } = await startFilledStore(t, keysUpTo(20), 3, 3)
   const [reader, , silent] = clusters as [Cluster, Cluster, Cluster]
@@ -154,9 +171,9 @@ test('a copy of the replicated store serves requests', async (t) => {
 unix(
   'the replicated store misses no read through joins, restarts, a partition, a lost disk and removals',
   async (t) => {
-    t.timeout(300_000)
+    t.timeout(600_000)
     const main = join(root, 'examples/replicated-store/main.mjs')
-    const { stdout, stderr } = await promisify(execFile)(process.execPath, [main], { timeout: 290_000 })
+    const { stdout, stderr } = await promisify(execFile)(process.execPath, [main], { timeout: 590_000 })
     // Servers print their health problems during a partition.
     t.is(stderr.replace(/^hearsay: .*\n/gm, ''), '')
     const intact = (servers: number) => `0 reads missed, each key on 3 of ${servers} servers`

@@ -53,10 +53,11 @@ export class Store {
 
   readonly fill: RosterFill = async ({ current, next }) => {
     const [{ name }, { version }] = [this.#cluster.self, this.roster]
-    const added = KEYS.filter(
-      (key) => next.owners(key, 3).includes(name) && !current.owners(key, 3).includes(name),
-    )
-    for (const key of added) this.#merge(key, await this.#quorum(current, { version, key }))
+    const needed = KEYS.filter((key) => {
+      const [before, after] = [current.owners(key, 3), next.owners(key, 3)]
+      return after.includes(name) && (!before.includes(name) || after.length < before.length)
+    })
+    for (const key of needed) this.#merge(key, await this.#quorum(current, { version, key }))
   }
 
   read(key: string): Promise<number> {

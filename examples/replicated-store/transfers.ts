@@ -18,10 +18,12 @@ export async function fill(
   const { name: to, roster } = replica
   const { version } = roster
   const dead = roster.members().flatMap(({ name, live }) => (live ? [] : name))
-  const added = SHARD_IDS.filter(
-    (id) => ownersOf(next, id).includes(to) && !ownersOf(current, id).includes(to),
-  )
-  await forEachShard(added, async (id) => {
+  const needed = SHARD_IDS.filter((id) => {
+    const [before, after] = [ownersOf(current, id), ownersOf(next, id)]
+    // If a shard gets fewer owners, those that stay may be the ones that have missed a write.
+    return after.includes(to) && (!before.includes(to) || after.length < before.length)
+  })
+  await forEachShard(needed, async (id) => {
     const owners = ownersOf(current, id)
     let missing = Math.min(QUORUM, owners.length)
     let cause: unknown

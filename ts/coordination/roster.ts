@@ -31,8 +31,8 @@ import { RosterStep } from './roster-step.js'
 const COMPLETION_STAGGER_MS = 1_000
 
 /**
- * Copies to this member's disk the data that it owns in `next` but not in `current`. It must be safe to repeat,
- * and should stop when `signal` is aborted.
+ * Copies to this member's disk the keys that it gains in `next`, and those that it keeps with fewer owners. It
+ * must be safe to repeat, and should stop when `signal` is aborted.
  */
 export type RosterFill = (change: { current: Placement; next: Placement; signal: AbortSignal }) => unknown
 
