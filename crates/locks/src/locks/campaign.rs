@@ -420,6 +420,11 @@ impl Locks {
         }
         let silent_voters = if hands_over { self.silent_voters() } else { Vec::new() };
         self.adopt_term(next, start);
+        if let Some(holders) = own_list.filter(|_| hands_over) {
+            // The list precedes the announcement, so that the successor's first RENEW can confirm it.
+            self.handover = Some(Handover { to, holders, retry_at: self.now });
+            self.tick_handover();
+        }
         self.announce_term();
         // Sent only in this term, because the successor forgets who has answered when the next one begins.
         for (voter, duration) in silent_voters {
@@ -434,9 +439,6 @@ impl Locks {
             // The decided term names another voter as coordinator. That voter did not see the voters'
             // promises, so send it the list of lock holders.
             self.send(to, Body::Handover(term, Holders::These(holders)));
-        }
-        if let Some(holders) = own_list.filter(|_| hands_over) {
-            self.handover = Some(Handover { to, holders, retry_at: self.now });
         }
     }
 

@@ -191,7 +191,8 @@ impl Locks {
             return;
         }
         let steady = next.is_empty();
-        self.handover = None;
+        // A successor that has learned of its term from another member may still lack the list (`L16`).
+        self.handover.take_if(|handover| holders.is_some() || handover.holders == Holders::TooMany);
         if !self.is_voter() {
             if self.eligibility.lacks_state && !self.config.experiment_disables(LockRule::SyncedVoters) {
                 // This member lacks the full cluster state, so it declines to become a voter. Any message
