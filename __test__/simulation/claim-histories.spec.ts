@@ -27,7 +27,8 @@ const HISTORIES: [string, Faults][] = [
 ]
 for (const [where, regionsOf] of NETWORKS) {
   for (const [what, faults] of HISTORIES) {
-    test(`a key is granted once while ${what}${where}`, async (t) => {
+    // Serial, so that each timeout covers only the CPU time of its own test.
+    test.serial(`a key is granted once while ${what}${where}`, async (t) => {
       t.timeout(SEEDS * 2_000 + 60_000)
       let crashed = 0
       for (let seed = FROM; seed < FROM + SEEDS; seed++) {
@@ -68,7 +69,7 @@ async function repeatedKeys(faults: Faults): Promise<number> {
   return repeated
 }
 
-test('without the quorum, splits grant keys twice', async (t) => {
+test.serial('without the quorum, splits grant keys twice', async (t) => {
   t.timeout(120_000)
   t.true((await repeatedKeys({ splits: true })) > 0)
 })
@@ -124,6 +125,23 @@ test('a claim that needs the quorum does not wait for blocked voters', async (t)
   }
 })
 
+test('a caller that gives up while its claim replicates to a blocked voter still wins', async (t) => {
+  const world = settled(1, 2)
+  const [coordinator, other] = world.members as [Member, Member]
+  world.needsQuorum = all
+  world.at(1_000, () => world.claim(coordinator, 'first'))
+  world.at(5_000, () => world.block(coordinator, 20_000))
+  const controller = new AbortController()
+  world.at(9_000, () => world.claim(other, 'job', { signal: controller.signal }))
+  const { write } = other
+  other.write = (...entry) => {
+    write(...entry)
+    if (entry[0] === 'job') controller.abort()
+  }
+  await world.run()
+  t.deepEqual(world.trues.get('job'), [other.name])
+})
+
 test('a report of a blocked coordinator gives the other side of a split no quorum', async (t) => {
   const world = settled(1, 2)
   const [coordinator, other] = world.members as [Member, Member]
@@ -133,7 +151,7 @@ test('a report of a blocked coordinator gives the other side of a split no quoru
   world.at(8_000, () => world.claim(other, 'job'))
   const { write } = other
   other.write = (...entry) => {
-    world.split([other], 20_000)
+    if (entry[0] === 'job') world.split([other], 20_000)
     write(...entry)
   }
   world.at(10_000, () => world.claim(coordinator, 'job'))

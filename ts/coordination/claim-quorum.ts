@@ -1,5 +1,5 @@
 import { linkedAbortController } from '../common/abort.js'
-import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
+import { codeOf, HearsayError, throwIfAborted } from '../common/errors.js'
 import {
   type ClaimCall,
   type ClaimRequest,
@@ -10,6 +10,7 @@ import {
   undecidedError,
   type Verdict,
 } from './claim.js'
+import type { ClaimPermits } from './claim-permits.js'
 import type { Held } from './lock.js'
 import type { Voter } from './voters.js'
 
@@ -24,6 +25,8 @@ export type LockVoter = Pick<Voter, 'name' | 'status' | 'coordinator'>
 
 /** What claims with a quorum need of their cluster. Tests implement it in virtual time. */
 export interface QuorumHost extends ClaimsHost {
+  /** Separate from those of the vote, so that claims with `minMembers` never wait behind a missing quorum. */
+  lockPermits: ClaimPermits
   /** Acquires the lock of a claim's key. Rejects as `cluster.lock` does. */
   lock(key: string, wait: { timeoutMs: number; signal: AbortSignal }): Promise<ClaimLock>
   lockVoters(): LockVoter[]
@@ -73,6 +76,21 @@ export class QuorumClaim {
   async decide(): Promise<boolean> {
     // Under the lock, this wait would delay all other callers.
     await this.#claims.waitUntilMet(this.#key, this.#deadline, this.#signal)
+    if (this.#isClaimed()) return false
+    const { lockPermits } = this.#host
+    if (!(await lockPermits.acquire(this.#remainingMs(), this.#signal))) {
+      if (this.#isClaimed()) return false
+      throw undecidedError(this.#key, 'earlier claims of this member were still in progress')
+    }
+    try {
+      return await this.#lockAndDecide()
+    } finally {
+      lockPermits.release()
+    }
+  }
+
+  /** Starts again whenever the lease expires before the decision. */
+  async #lockAndDecide(): Promise<boolean> {
     while (!this.#isClaimed()) {
       const lock = await this.#acquireLock()
       if (lock === undefined) break
@@ -157,10 +175,13 @@ export class QuorumClaim {
     return isQuorum(voters, (name) => answers.has(name) || host.isReportedBlocked(name)) ? 'yes' : 'later'
   }
 
-  /** Waits until the blocked voters have the claim in their state, for which they need no event loop. */
+  /**
+   * Waits until the blocked voters have the claim in their state, for which they need no event loop. The
+   * caller's timeout and signal no longer apply: the key is taken, so giving up would lose the job.
+   */
   async #replicate(lock: ClaimLock): Promise<void> {
     const host = this.#host
-    const isReplicated = await untilAborted(host.replicated(this.#key, this.#remainingMs()), this.#signal)
+    const isReplicated = await host.replicated(this.#key, REQUEST_TIMEOUT_MS)
     // Replication skips dead members, so it also succeeds on the minority side.
     if (isReplicated && lock.valid && isQuorum(host.lockVoters(), () => true)) return
     throw undecidedError(this.#key, 'it did not reach a quorum; its key stays taken until the TTL expires')
