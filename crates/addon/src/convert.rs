@@ -113,13 +113,6 @@ pub fn millis(ms: f64) -> Duration {
     Duration::try_from_secs_f64(ms / 1e3).unwrap_or_default()
 }
 
-/// Bytes as lower-case hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
-    let digits = bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect();
-    String::from_utf8(digits).unwrap_or_default()
-}
-
 impl StartOptions {
     /// Converts to the options of the runtime.
     ///
@@ -288,12 +281,6 @@ impl<T: AsRef<[u8]>> ToNapiValue for Copied<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn hex_has_two_digits_for_every_byte() {
-        assert!((0..=u8::MAX).all(|byte| hex(&[byte]) == format!("{byte:02x}")));
-        assert_eq!(hex(&[0x01, 0xab]), "01ab");
-    }
 
     #[test]
     fn millis_accepts_fractions_and_maps_invalid_numbers_to_zero() {

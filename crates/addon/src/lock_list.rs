@@ -4,7 +4,6 @@
 //! and the native thread answers the RPC requests on [`TOPIC`] without JavaScript.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -12,6 +11,7 @@ use std::time::Instant;
 use hearsay_messages::status;
 use hearsay_proto::output::Event;
 use hearsay_runtime::Handle;
+use serde_json::json;
 
 use crate::waker::lock;
 
@@ -71,12 +71,14 @@ impl LockList {
             let count = if token.is_some() { &mut held } else { &mut waiting };
             *count += 1;
             if *count <= max {
-                let (name, ms) = (json_string(name), since.elapsed().as_millis());
-                let token = token.map_or(String::new(), |token| format!(r#""token":{token},"#));
-                listed.push(format!(r#"{{"name":{name},{token}"ms":{ms}}}"#));
+                let mut request = json!({ "name": name, "ms": since.elapsed().as_millis() as u64 });
+                if let Some(token) = token {
+                    request["token"] = json!(token);
+                }
+                listed.push(request);
             }
         }
-        format!(r#"{{"requests":[{}],"held":{held},"waiting":{waiting}}}"#, listed.join(","))
+        json!({ "requests": listed, "held": held, "waiting": waiting }).to_string()
     }
 
     /// Queues an RPC request, which arrives under the messenger's lock. Returns false if it is malformed or the
@@ -110,16 +112,4 @@ impl LockList {
             }
         }
     }
-}
-
-fn json_string(text: &str) -> String {
-    let mut json = String::from('"');
-    for char in text.chars() {
-        if char < ' ' || char == '"' || char == '\\' {
-            let _ = write!(json, "\\u{:04x}", u32::from(char));
-        } else {
-            json.push(char);
-        }
-    }
-    json + "\""
 }

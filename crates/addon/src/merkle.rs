@@ -9,7 +9,7 @@ use napi::Env;
 use napi::bindgen_prelude::ObjectFinalize;
 use napi_derive::napi;
 
-use crate::convert::{Copied, JsError, hex};
+use crate::convert::{Copied, JsError};
 use crate::external_memory::ExternalMemory;
 use crate::registry::Registry;
 use crate::text::Text;
@@ -121,7 +121,7 @@ impl NativeMerkle {
     /// The Merkle root, 64 hex digits.
     #[napi(configurable)]
     pub fn root(_env: &Env, id: u32) -> Result<String, JsError> {
-        read(id, |map| hex(&map.root()))
+        read(id, |map| hex::encode(map.root()))
     }
 
     /// Removes all keys.

@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use hearsay_base::Backoff;
+use hearsay_base::rng::Rng;
 use tokio::sync::watch;
 
 use crate::sync::lock::lock;
@@ -39,7 +40,6 @@ pub(crate) enum FaultAction {
     Delay(Duration),
 }
 
-#[derive(Default)]
 struct State {
     isolated: bool,
     /// Addresses that are partitioned from this member.
@@ -48,8 +48,7 @@ struct State {
     loss: [f64; 2],
     /// Delays: outgoing, then incoming.
     delay: [Duration; 2],
-    /// State of the random number generator.
-    random: u64,
+    rng: Rng,
 }
 
 /// The injected network faults of one member, for both UDP and TCP. A partition closes streams and rejects
@@ -66,7 +65,7 @@ impl Default for Faults {
     fn default() -> Faults {
         Faults {
             active: AtomicBool::new(false),
-            state: Mutex::new(State { random: 0x9e37_79b9_7f4a_7c15, ..State::default() }),
+            state: Mutex::new(State::healed(Rng::from_number(0))),
             changed: watch::Sender::new(0),
         }
     }
@@ -96,7 +95,7 @@ impl Faults {
 
     /// Removes all faults.
     pub fn heal(&self) {
-        self.change(|state| *state = State { random: state.random, ..State::default() });
+        self.change(|state| *state = State::healed(state.rng.fork()));
     }
 
     /// Whether this member is partitioned from `address`.
@@ -121,7 +120,7 @@ impl Faults {
             return FaultAction::Drop;
         }
         let loss = state.loss(direction);
-        if loss > 0.0 && state.next_f64() < loss {
+        if loss > 0.0 && state.rng.unit() < loss {
             return FaultAction::Drop;
         }
         match state.delay(direction) {
@@ -145,7 +144,7 @@ impl Faults {
         }
         let mut state = self.lock();
         let (loss, mut held, mut wait) = (state.loss(direction), Duration::ZERO, RETRANSMIT_BACKOFF.first());
-        while held < RETRANSMIT_DELAY_MAX && loss > 0.0 && state.next_f64() < loss {
+        while held < RETRANSMIT_DELAY_MAX && loss > 0.0 && state.rng.unit() < loss {
             held += wait;
             wait = RETRANSMIT_BACKOFF.next(wait);
         }
@@ -185,6 +184,10 @@ impl Faults {
 }
 
 impl State {
+    fn healed(rng: Rng) -> State {
+        State { isolated: false, cut: HashSet::new(), loss: [0.0; 2], delay: [Duration::ZERO; 2], rng }
+    }
+
     fn loss(&self, direction: Direction) -> f64 {
         let [outgoing, incoming] = self.loss;
         if direction == Direction::Out { outgoing } else { incoming }
@@ -193,15 +196,6 @@ impl State {
     fn delay(&self, direction: Direction) -> Duration {
         let [outgoing, incoming] = self.delay;
         if direction == Direction::Out { outgoing } else { incoming }
-    }
-
-    /// Uniform in `0..1` (Steele, Lea, Flood 2014, SplitMix64).
-    fn next_f64(&mut self) -> f64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((z ^ (z >> 31)) >> 11) as f64 / (1u64 << 53) as f64
     }
 }
 
@@ -232,7 +226,7 @@ mod tests {
     fn loss_applies_its_rate_to_one_direction_and_is_deterministic() {
         let run = |seed| {
             let faults = Faults::default();
-            faults.lock().random = seed;
+            faults.lock().rng = Rng::from_number(seed);
             faults.loss(0.2, 0.0);
             assert_eq!(faults.datagram(Direction::In, address(1)), FaultAction::Pass);
             (0..10_000)

@@ -2,12 +2,15 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use hearsay_proto::entry::{Entry, NAMESPACED};
-use hearsay_proto::log_record::{Fact, to_json};
 use hearsay_proto::saved_rows::Own;
 use hearsay_proto::time::Wall;
 use ring::digest::{Context, SHA256};
+use serde::Serialize;
+use serde_json::json;
 
 use super::files::OpenFile;
 
@@ -15,6 +18,8 @@ const WRITE_BYTES: usize = 256 << 10;
 const FOOTER_START: &[u8] = b"{\"keys\":";
 /// More than the size of any footer.
 const TAIL_BYTES: u64 = 128;
+/// The end of the year 9999. RFC 3339 has no later time.
+const TIME_MAX_MS: u64 = 253_402_300_799_999;
 
 /// The lines of a backup before its footer.
 #[derive(Clone)]
@@ -31,15 +36,16 @@ impl BackupFile {
 
     /// Writes the header to an empty file.
     pub fn create(file: &mut dyn OpenFile, label: &str, own: &Own, warning: &str) -> io::Result<BackupFile> {
-        let header = to_json(&[
-            ("format", text("hearsay-backup")),
-            ("version", Fact::Number(1.0)),
-            ("cluster", text(label)),
-            ("member", text(&own.name)),
-            ("takenAt", text(&iso_time(own.seen))),
-            ("warnings", Fact::List(vec![text(warning)])),
-            ("order", text("time")),
-        ]) + "\n";
+        let header = json!({
+            "format": "hearsay-backup",
+            "version": 1,
+            "cluster": label,
+            "member": *own.name,
+            "takenAt": iso_time(own.seen),
+            "warnings": [warning],
+            "order": "time",
+        });
+        let header = format!("{header}\n");
         file.write(0, header.as_bytes())?;
         let mut backup = BackupFile::empty();
         backup.count(header.as_bytes());
@@ -65,7 +71,7 @@ impl BackupFile {
         file.sync()?;
         let mut buffer = String::new();
         for (index, entry) in entries.iter().enumerate() {
-            let line = entry_line(entry) + "\n";
+            let line = entry_line(entry)? + "\n";
             self.count(line.as_bytes());
             buffer += &line;
             if buffer.len() >= WRITE_BYTES || index + 1 == entries.len() {
@@ -109,9 +115,7 @@ impl BackupFile {
     }
 
     fn footer(&self) -> String {
-        let digits: Vec<String> =
-            self.hash.clone().finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-        to_json(&[("keys", Fact::Number((self.lines - 1) as f64)), ("sha256", text(&digits.concat()))]) + "\n"
+        format!("{}\n", json!({ "keys": self.lines - 1, "sha256": hex::encode(self.hash.clone().finish()) }))
     }
 }
 
@@ -131,43 +135,31 @@ impl Read for FileReader<'_> {
     }
 }
 
-fn text(text: &str) -> Fact {
-    Fact::Text(text.into())
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EntryLine<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<&'a str>,
+    key: &'a str,
+    base64: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<u64>,
 }
 
-fn entry_line(entry: &Entry) -> String {
+fn entry_line(entry: &Entry) -> serde_json::Result<String> {
+    let whole_key = String::from_utf8_lossy(&entry.key);
     let namespaced = entry.key.strip_prefix(NAMESPACED).map(String::from_utf8_lossy);
-    let mut fields = match namespaced.as_deref().and_then(|rest| rest.split_once('\0')) {
-        Some((namespace, key)) => vec![("namespace", text(namespace)), ("key", text(key))],
-        None => vec![("key", text(&String::from_utf8_lossy(&entry.key)))],
-    };
-    fields.push(("base64", text(&base64(&entry.value))));
-    fields.extend(entry.expires_at().map(|at| ("expiresAt", Fact::Number(at.0 as f64))));
-    to_json(&fields)
+    let (namespace, key) = namespaced.as_deref().and_then(|rest| rest.split_once('\0')).unzip();
+    serde_json::to_string(&EntryLine {
+        namespace,
+        key: key.unwrap_or(&whole_key),
+        base64: BASE64_STANDARD.encode(&entry.value),
+        expires_at: entry.expires_at().map(|at| at.0),
+    })
 }
 
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let encode = |chunk: &[u8]| {
-        let bits =
-            chunk.iter().fold(0, |bits, byte| bits << 8 | usize::from(*byte)) << (8 * (3 - chunk.len()));
-        [0, 1, 2, 3]
-            .map(|n| if n <= chunk.len() { char::from(DIGITS[bits >> (18 - 6 * n) & 63]) } else { '=' })
-    };
-    bytes.chunks(3).flat_map(encode).collect()
-}
-
-/// Formats a time in ISO 8601. Years are counted from March, so that the leap day is the last.
 fn iso_time(at: Wall) -> String {
-    let (days, secs) = (at.0 / 86_400_000 + 719_468, at.0 / 1_000 % 86_400);
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year + month / 10, (month + 2) % 12 + 1);
-    let (hour, minute, second, ms) = (secs / 3_600, secs / 60 % 60, secs % 60, at.0 % 1_000);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(at.0.min(TIME_MAX_MS))).to_string()
 }
 
 #[cfg(test)]
@@ -178,13 +170,13 @@ mod tests {
 
     #[test]
     fn encodings_match_those_of_javascript() {
-        assert_eq!([&b""[..], b"f", b"fo", b"foo\xff"].map(base64), ["", "Zg==", "Zm8=", "Zm9v/w=="]);
         assert_eq!(iso_time(Wall(1_709_251_199_007)), "2024-02-29T23:59:59.007Z");
         assert_eq!(iso_time(Wall(1_700_000_000_000)), "2023-11-14T22:13:20.000Z");
+        assert_eq!(iso_time(Wall(u64::MAX)), "9999-12-31T23:59:59.999Z");
         let (key, value) = ([NAMESPACED, b"drafts\0a\0b"].concat().into(), Arc::from(*b"1"));
         let entry = Entry { key, value, version: Version::default(), tombstone: false, ttl_ms: Some(9) };
         assert_eq!(
-            entry_line(&entry),
+            entry_line(&entry).unwrap(),
             r#"{"namespace":"drafts","key":"a\u0000b","base64":"MQ==","expiresAt":9}"#
         );
     }
