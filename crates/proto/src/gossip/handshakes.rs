@@ -44,7 +44,8 @@ impl Gossip {
             Message::EventLoop(_) => true,
             _ => false,
         };
-        let has_noise = |id| self.roster.profile(id).is_some_and(|p| p.revision & HAS_NOISE != 0);
-        (needs_binding && has_noise(to) && has_noise(self.roster.my_id())).then_some(to)
+        let has_keys =
+            self.roster.profile(self.roster.my_id()).is_some_and(|me| me.revision & HAS_NOISE != 0);
+        (needs_binding && has_keys).then_some(to)
     }
 }

@@ -82,8 +82,7 @@ use crate::shared::config::Config;
 pub use crate::shared::config::Seed;
 pub use crate::shared::history::DiscardReason;
 use crate::shared::member::{
-    Generation, Incarnation, Liveness, MERGES_HISTORIES, Member, MemberId, Profile, TAGS_BYTES_MAX, Tags,
-    tags_bytes,
+    Generation, Incarnation, Liveness, Member, MemberId, Profile, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::shared::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::shared::mtu::MtuDiscovery;
@@ -226,8 +225,7 @@ impl Gossip {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
             id: voters::generate_member_id_with_host(&config, &mut rng),
-            revision: MERGES_HISTORIES
-                | config.gossip.capabilities()
+            revision: config.gossip.capabilities()
                 | voters::capabilities(&config)
                 | bulk::capabilities(&config),
             address: identity.address,

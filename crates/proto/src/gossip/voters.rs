@@ -16,7 +16,7 @@ use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::member::{
     BOOTSTRAPS_MANUALLY, DECLINES_TO_VOTE, HAS_LOCKS, HAS_LONG_LEASES, HAS_SHORT_LEASES, ID_HAS_HOST_HASH,
-    MemberId, Profile, READS_SILENT,
+    MemberId, Profile,
 };
 use crate::shared::wire::{
     HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_STALE, HEADER_UNREADY, Header,
@@ -33,9 +33,8 @@ const HOST_MASK: u64 = (1 << 20) - 1;
 /// are replaced.
 const QUORUM_RISK_REPORT_DELAY: Duration = Duration::from_secs(10);
 
-/// Generates a member ID that embeds a hash of this machine's identity, if that is known. The ID is used
-/// because older releases forward it unchanged. They would reject a new record field, and would show a new
-/// tag to the user.
+/// Generates a member ID that embeds a hash of this machine's identity, if that is known. In the ID, the hash
+/// adds no bytes to a record, and it is still known where only the ID of a process was saved.
 pub(super) fn generate_member_id_with_host(config: &Config, rng: &mut Rng) -> MemberId {
     let id = generate_member_id(rng);
     let Some(host) = config.host_hash else { return id };
@@ -52,7 +51,7 @@ pub(super) fn capabilities(config: &Config) -> u64 {
     let voting = if config.locks.declines_to_vote { DECLINES_TO_VOTE } else { 0 };
     let leases = if config.locks.has_long_leases { HAS_LONG_LEASES } else { HAS_SHORT_LEASES };
     let bootstrap = if config.locks.is_bootstrap_manual { BOOTSTRAPS_MANUALLY } else { 0 };
-    READS_SILENT | voting | leases | bootstrap | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
+    voting | leases | bootstrap | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
 }
 
 /// Identifies the machine on which a member runs.

@@ -99,8 +99,6 @@ pub const IS_FORWARDED: u64 = 1 << 41;
 /// Capability bit: the member has encryption keys, uses the Noise handshake (`H1`), and accepts datagrams
 /// that are bound to its ID (`H6`).
 pub const HAS_NOISE: u64 = 1 << 42;
-/// Capability bit: the member can decode the lock message SILENT (`L13`).
-pub const READS_SILENT: u64 = 1 << 43;
 /// Capability bit: the member merges and forwards batches of entries (`T15`).
 pub const TAKES_BATCHES: u64 = 1 << 49;
 /// Capability bit: the member combines the small batches of other writers (`T19`).
@@ -113,7 +111,8 @@ pub const ID_HAS_HOST_HASH: u64 = 1 << 53;
 pub const DECLINES_TO_VOTE: u64 = 1 << 57;
 /// Capability bit: the member has `locks.bootstrap: 'manual'` (`L34`).
 pub const BOOTSTRAPS_MANUALLY: u64 = 1 << 56;
-/// Capability bit: the member has the lock leases of the profiles `local` and `lan` (`L32`).
+/// Capability bit: the member has the lock leases of the profiles `local` and `lan` (`L32`). Only the
+/// previous release reads it.
 pub const HAS_SHORT_LEASES: u64 = 1 << 62;
 /// Capability bit: the member has the lock leases of the profile `wan` (`L32`).
 pub const HAS_LONG_LEASES: u64 = 1 << 58;
@@ -124,8 +123,6 @@ pub const HAS_STORAGE: u64 = 1 << 59;
 pub const SHARES_PORT: u64 = 1 << 38;
 /// Capability bit: the member polls its peers for rumors, and responds to RUMOR_POLL (`R7`, `R8`).
 pub const POLLS_RUMORS: u64 = 1 << 39;
-/// Capability bit: the member repeats deletes (`S7`) and ranks young histories (`S14`).
-pub const MERGES_HISTORIES: u64 = 1 << 61;
 /// Mask of the capability bits in [`Profile::revision`].
 pub const CAPABILITIES: u64 = !((1 << 32) - 1);
 

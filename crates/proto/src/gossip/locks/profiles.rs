@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::gossip::Gossip;
 use crate::health::scan_interval;
-use crate::shared::member::{DECLINES_TO_VOTE, HAS_LONG_LEASES, HAS_SHORT_LEASES, MemberId};
+use crate::shared::member::{DECLINES_TO_VOTE, HAS_LONG_LEASES, MemberId};
 use crate::time::{Mono, Now};
 
 /// Describes the live peers whose profile has other leases than this member's.
@@ -31,8 +31,7 @@ impl Gossip {
         }
     }
 
-    /// `None` if each live peer that may vote has the same leases as this member, or runs a release that announces none. Call it
-    /// every few seconds.
+    /// `None` if each live peer that may vote has the same leases as this member. Call it every few seconds.
     pub fn profile_mismatch(&mut self, now: Now) -> Option<ProfileMismatch> {
         if now.mono >= self.locking.profile_scan.next_at {
             let next_at = now.mono + scan_interval(&self.roster);
@@ -43,10 +42,9 @@ impl Gossip {
 
     fn find_profile_mismatch(&self) -> Option<ProfileMismatch> {
         let is_wan = self.config.locks.has_long_leases;
-        let other_leases = if is_wan { HAS_SHORT_LEASES } else { HAS_LONG_LEASES };
         // A member that declines to vote, such as that of `hearsay lock`, shortens only its own leases.
         let may_vote = self.roster.live_profiles().filter(|profile| profile.revision & DECLINES_TO_VOTE == 0);
-        let peers = may_vote.filter(|profile| profile.revision & other_leases != 0);
+        let peers = may_vote.filter(|profile| (profile.revision & HAS_LONG_LEASES != 0) != is_wan);
         let names: Vec<&Arc<str>> = peers.map(|profile| &profile.name).collect();
         Some(ProfileMismatch { member: Arc::clone(names.iter().min()?), peers: names.len(), is_wan })
     }

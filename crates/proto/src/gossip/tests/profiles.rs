@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::network::{World, config};
 use crate::Config;
-use crate::shared::member::{HAS_LOCKS, HAS_SHORT_LEASES, Tags};
+use crate::shared::member::{HAS_LOCKS, Tags};
 
 const KEY: u128 = 1;
 
@@ -12,10 +12,8 @@ const KEY: u128 = 1;
 enum Profile {
     Lan,
     Wan,
-    /// A member with `lan` that does not announce its leases.
-    OldLan,
 }
-use Profile::{Lan, OldLan, Wan};
+use Profile::{Lan, Wan};
 
 fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
@@ -28,14 +26,7 @@ fn add(world: &mut World, profile: Profile, is_voter: bool) -> usize {
     }
     config.locks.declines_to_vote = !is_voter;
     let host = world.add_with(config, &format!("m{}", world.hosts.len()), Tags::new(), 0);
-    world.command(host, |gossip, now| {
-        gossip.add_capabilities(HAS_LOCKS);
-        if profile == OldLan {
-            gossip.roster.update_me(now.mono, |me| {
-                std::sync::Arc::make_mut(&mut me.profile).revision &= !HAS_SHORT_LEASES;
-            });
-        }
-    });
+    world.command(host, |gossip, _| gossip.add_capabilities(HAS_LOCKS));
     world.join(host, 0);
     host
 }
@@ -78,8 +69,7 @@ fn overlaps(world: &mut World, (holder, held): (usize, u64), next: usize) -> boo
 
 #[test]
 fn a_holder_that_is_cut_off_loses_its_lock_before_the_next_grant() {
-    for voters in [[Lan, Lan, Wan], [Wan, Lan, Lan], [Wan, Wan, Lan], [Lan, Wan, Wan], [OldLan, OldLan, Wan]]
-    {
+    for voters in [[Lan, Lan, Wan], [Wan, Lan, Lan], [Wan, Wan, Lan], [Lan, Wan, Wan]] {
         for holder in 0..3 {
             let mut world = cluster(&voters);
             let held = hold(&mut world, holder);
@@ -158,16 +148,16 @@ fn a_coordinator_with_short_leases_replaces_a_voter_with_long_ones_later() {
 
 #[test]
 fn members_report_live_peers_with_other_leases() {
-    let mut world = cluster(&[Lan, Wan, OldLan]);
+    let mut world = cluster(&[Lan, Wan, Wan]);
     let mismatch = |world: &mut World, host| {
         let found = world.command(host, |gossip, now| gossip.profile_mismatch(now))?;
         Some((found.member.to_string(), found.peers, found.is_wan))
     };
-    assert_eq!(mismatch(&mut world, 0), Some(("m1".to_owned(), 1, false)));
+    assert_eq!(mismatch(&mut world, 0), Some(("m1".to_owned(), 2, false)));
     assert_eq!(mismatch(&mut world, 1), Some(("m0".to_owned(), 1, true)));
     world.command(0, |gossip, now| gossip.leave(now, secs(2)));
     world.run(secs(3));
-    assert_eq!(mismatch(&mut world, 1), None, "an unannounced profile is unknown");
+    assert_eq!(mismatch(&mut world, 1), None, "the only member with other leases has left");
 }
 
 #[test]

@@ -586,7 +586,7 @@ impl Relay {
             ("relay ids", self.pending_ids.len(), PENDING_IDS_MAX),
             ("relay records taken", self.forward_queue.len(), FORWARD_QUEUE_MAX),
             ("newcomers to be told", self.joining_members.len(), FORWARD_QUEUE_MAX),
-            ("members of older versions", self.non_relaying_members.len(), self.members_max),
+            ("members that do not relay", self.non_relaying_members.len(), self.members_max),
         ];
         match tables.iter().find(|(_, len, max)| len > max) {
             Some((name, len, max)) => Err(format!("{name}: {len}, more than {max}")),

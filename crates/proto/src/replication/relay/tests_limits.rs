@@ -228,7 +228,7 @@ fn non_relaying_members_are_limited_to_members_max() {
     relay.audit().unwrap();
     assert_eq!(relay.non_relaying_members.len(), 4);
     relay.handle_header(MemberId(2), HEADER_RELAYS);
-    assert_eq!(relay.non_relaying_members.len(), 3, "one that was upgraded is no longer among them");
+    assert_eq!(relay.non_relaying_members.len(), 3, "one that has begun to relay is no longer among them");
     relay.forget(MemberId(3));
     assert_eq!(relay.non_relaying_members.len(), 2, "a retired ID is removed");
 }
