@@ -842,5 +842,4 @@ module.exports.NativePhi = nativeBinding.NativePhi
 module.exports.NativeRing = nativeBinding.NativeRing
 module.exports.NativeSimulation = nativeBinding.NativeSimulation
 module.exports.NativeUsageScan = nativeBinding.NativeUsageScan
-module.exports.downgradeStorage = nativeBinding.downgradeStorage
 module.exports.nativeVersion = nativeBinding.nativeVersion

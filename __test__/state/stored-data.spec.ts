@@ -129,30 +129,8 @@ test('a directory of db5e3373 keeps its record of deletes, also after a restart'
   await assertData(t, c, 7)
 })
 
-test('storage downgrade converts all directories of a path, and none while one is in use', async (t) => {
-  const path = await copyOf(t, 'format 1', 'a')
-  const second = join(path, '2')
-  const formats = () => Promise.all([path, second].map(formatOf))
-  await (await start('a', path)).stop()
-  await cp(fixtureOf('format 1', 'c'), second, { recursive: true })
-  await using running = await start('c', second)
-  const refused = await hearsay(['storage', 'downgrade', path])
-  t.regex(refused.stderr, /in use by another member/)
-  t.deepEqual([refused.code, await formats()], [1, [2, 2]])
-
-  running.state.set('orders', 20)
-  await running.stop()
-  const files = [path, second].map((directory) => join(directory, 'hearsay.log'))
-  for (const attempt of ['first', 'repeated']) {
-    const { stdout } = await hearsay(['storage', 'downgrade', path, '--json'])
-    t.deepEqual([JSON.parse(stdout), await formats()], [{ files }, [1, 1]], attempt)
-  }
-  await using again = await start('a', path)
-  await assertData(t, again, 20)
-})
-
-test('storage downgrade fails for a path without a store', async (t) => {
-  const { code, stderr } = await hearsay(['storage', 'downgrade', await copyOf(t, 'format 1')])
-  t.is(code, 1)
-  t.regex(stderr, /is not a storage directory/)
+test('storage downgrade names the release that has this command', async (t) => {
+  const { code, stderr } = await hearsay(['storage', 'downgrade', 'data'])
+  t.is(code, 2)
+  t.regex(stderr, /run storage downgrade of release f6dd593a/)
 })

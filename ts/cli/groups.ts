@@ -15,7 +15,6 @@ export const COMMAND_GROUPS: readonly (readonly [title: string, load: () => Prom
     ['Locks', async () => (await import('./lock.js')).lockCommands],
     ['Control the cluster', async () => (await import('./control.js')).controlCommands],
     ['Encryption keys', async () => (await import('./keys.js')).keyCommands],
-    ['Storage', async () => (await import('./storage.js')).storageCommands],
     ['This machine', async () => (await import('./doctor.js')).machineCommands],
     ['Try settings', async () => (await import('./simulation.js')).simulationCommands],
   ]

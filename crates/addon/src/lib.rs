@@ -28,7 +28,6 @@ mod recovery;
 mod registry;
 mod simulate;
 mod snapshots;
-mod storage;
 mod tap;
 mod text;
 mod tools;

@@ -105,29 +105,6 @@ pub(super) fn open_in(
     Ok(store)
 }
 
-/// Converts all stores under a storage path to format 1, and returns their files. Can
-/// be repeated after an error or a crash. Blocks.
-///
-/// # Errors
-/// [`Error::Storage`] if there is no store, or if one is in use, corrupt or on a full disk.
-pub fn downgrade_storage(path: &Path) -> Result<Vec<PathBuf>, Error> {
-    let directories = PathDirectories(path);
-    let numbers = directories.with_stores().map_err(|error| Failure::from(error).at(path))?;
-    if numbers.is_empty() {
-        return Err(Failure(format!("is not a storage directory: it has no {FILE}")).at(path));
-    }
-    // Lock all directories first, so that nothing changes while any member of this path is running.
-    let mut locked = Vec::new();
-    for number in numbers {
-        let directory = directories.path(number);
-        locked.push((
-            directory.join(FILE),
-            directories.lock(number).map_err(|failure| failure.at(&directory))?,
-        ));
-    }
-    locked.into_iter().map(|(file, files)| DiskStore::downgrade(file.clone(), files).map(|()| file)).collect()
-}
-
 /// Locks the first free directory.
 fn lock_first_free(directories: &dyn Directories, is_shared: bool) -> Result<(u32, Box<dyn Files>), Error> {
     let end = Instant::now() + LOCK_TIMEOUT;

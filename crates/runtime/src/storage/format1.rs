@@ -12,12 +12,19 @@
 //! The liveness is `Suspect` for a vote that has accepted a proposal, and otherwise `Left`.
 
 use std::collections::BTreeMap;
+#[cfg(any(test, feature = "fuzzing"))]
 use std::net::{Ipv4Addr, SocketAddr};
 
-use hearsay_locks::types::{LastVote, SavedVote, VOTERS_MAX};
-use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId, NAME_BYTES_MAX};
+use hearsay_locks::types::{LastVote, VOTERS_MAX};
+use hearsay_proto::member::{Liveness, MemberId};
 use hearsay_proto::saved_rows::{SavedPeer, VoterList, Write};
-use hearsay_proto::wire::{Field, Reader, SavedVoter, name_is_valid};
+use hearsay_proto::wire::{Reader, SavedVoter, name_is_valid};
+#[cfg(any(test, feature = "fuzzing"))]
+use {
+    hearsay_locks::types::SavedVote,
+    hearsay_proto::member::{Generation, Incarnation, NAME_BYTES_MAX},
+    hearsay_proto::wire::Field,
+};
 
 use super::rows::read_terms;
 
@@ -25,6 +32,7 @@ const CLUSTER: char = '\u{1}';
 const VOTE: char = '\u{2}';
 const VOTER: char = '\u{3}';
 const FORMER_ID: char = '\u{4}';
+#[cfg(any(test, feature = "fuzzing"))]
 const TERM_BYTES_PER_ROW: usize = 16;
 
 /// Translates the current rows of a file in format 1.
@@ -81,8 +89,9 @@ fn import_voters(rows: &[SavedPeer]) -> Option<VoterList> {
     Some(VoterList { group: newest.incarnation.0, base: newest.generation.0, list })
 }
 
-/// Translates the current rows of a file to format 1. Survivors are left out, because its readers do not
-/// wait for them.
+/// Translates the current rows of a file to format 1, as input for tests of [`import`]. That format has no
+/// survivors.
+#[cfg(any(test, feature = "fuzzing"))]
 pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
     let id_row = |prefix, id| member_row(id_name(prefix, id), id, [0, 0], Liveness::Left);
     let translate = |row: Write| match row {
@@ -106,6 +115,7 @@ pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
     rows.into_iter().flat_map(translate).collect()
 }
 
+#[cfg(any(test, feature = "fuzzing"))]
 fn export_vote(directory: u64, SavedVote { vote, terms, .. }: &SavedVote) -> Vec<Write> {
     let name = format!("{}{directory:016x}", id_name(VOTE, vote.id));
     let liveness = if vote.accepted { Liveness::Suspect } else { Liveness::Left };
@@ -125,6 +135,7 @@ fn export_vote(directory: u64, SavedVote { vote, terms, .. }: &SavedVote) -> Vec
     rows
 }
 
+#[cfg(any(test, feature = "fuzzing"))]
 fn export_voters(voters: &VoterList) -> Vec<Write> {
     let row = |(position, voter): (usize, &SavedVoter)| {
         let mut name = format!("{VOTER}{position}{}", voter.name);
@@ -144,6 +155,7 @@ fn part_name(vote_name: &str, part: usize) -> String {
     format!("{vote_name}{part:02x}")
 }
 
+#[cfg(any(test, feature = "fuzzing"))]
 fn member_row(name: String, id: MemberId, [first, second]: [u64; 2], liveness: Liveness) -> Write {
     let (generation, incarnation) = (Generation(first), Incarnation(second));
     // A reader of format 1 ignores the address in a row with a reserved name.

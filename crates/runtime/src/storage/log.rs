@@ -23,7 +23,7 @@ use super::files::OpenFile;
 const MAGIC: &[u8; 8] = b"hearsay\n";
 /// The format that a member writes. Formats differ only in their rows.
 pub(super) const FORMAT: u32 = 2;
-/// The format of early releases, which `hearsay storage downgrade` writes.
+/// The format of early releases, which a member converts when it opens the file.
 pub(super) const PREVIOUS_FORMAT: u32 = 1;
 /// Offset of the label's length, which the label follows.
 const LABEL_AT: usize = 20;
@@ -237,6 +237,7 @@ fn label_in(header: &[u8]) -> &[u8] {
 }
 
 /// Reads the label of the cluster that a log belongs to.
+#[cfg(any(test, feature = "fuzzing"))]
 pub(super) fn read_label(bytes: &mut dyn OpenFile) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(label_in(&read_header(bytes)?)).into_owned())
 }

@@ -1,29 +1,17 @@
-//! Converts a store between the previous format and the current one.
+//! Converts a store from the previous format to the current one.
 //!
 //! A conversion works like a compaction: it writes and syncs a new file, which then replaces the old one. After
 //! a crash or an error at any step, the directory therefore has one complete file, in either format.
 
-use std::path::PathBuf;
-
 use hearsay_proto::saved_rows::Write;
 
-use super::files::Files;
-use super::log::{FIRST_BATCH_AT, FORMAT, PREVIOUS_FORMAT, read_label};
-use super::{COMPACTION_FILE, DiskStore, FILE, Failure, format1, rows};
-use crate::error::Error;
+use super::log::{FIRST_BATCH_AT, FORMAT};
+use super::{COMPACTION_FILE, DiskStore, Failure, format1, rows};
 
 impl DiskStore {
     /// Converts the file to the current format, if necessary.
     pub(super) fn migrate(&mut self) -> Result<(), Failure> {
         self.convert(FORMAT, format1::import)
-    }
-
-    /// Converts the store in a locked directory to the previous format, if necessary.
-    pub(super) fn downgrade(path: PathBuf, files: Box<dyn Files>) -> Result<(), Error> {
-        let label = label_of(&*files).map_err(|failure| failure.at(&path))?;
-        let mut store = DiskStore::open_in_any_format(path, &label, files)?;
-        let converted = store.convert(PREVIOUS_FORMAT, format1::export).and_then(|()| store.sync_directory());
-        converted.map_err(|failure| failure.at(&store.path))
     }
 
     /// Rewrites the file in `format`. Entries are copied unchanged, and all other rows pass through `translate`.
@@ -55,7 +43,28 @@ impl DiskStore {
     }
 }
 
-fn label_of(files: &dyn Files) -> Result<String, Failure> {
-    let mut file = files.open(FILE)?.ok_or_else(|| Failure::new("is gone"))?;
-    read_label(&mut *file)
+#[cfg(any(test, feature = "fuzzing"))]
+mod test_input {
+    use std::path::PathBuf;
+
+    use crate::error::Error;
+    use crate::storage::files::Files;
+    use crate::storage::log::{PREVIOUS_FORMAT, read_label};
+    use crate::storage::{DiskStore, FILE, Failure, format1};
+
+    impl DiskStore {
+        /// Converts the store in a locked directory to the previous format, if necessary.
+        pub(in crate::storage) fn downgrade(path: PathBuf, files: Box<dyn Files>) -> Result<(), Error> {
+            let label = label_of(&*files).map_err(|failure| failure.at(&path))?;
+            let mut store = DiskStore::open_in_any_format(path, &label, files)?;
+            let converted =
+                store.convert(PREVIOUS_FORMAT, format1::export).and_then(|()| store.sync_directory());
+            converted.map_err(|failure| failure.at(&store.path))
+        }
+    }
+
+    fn label_of(files: &dyn Files) -> Result<String, Failure> {
+        let mut file = files.open(FILE)?.ok_or_else(|| Failure::new("is gone"))?;
+        read_label(&mut *file)
+    }
 }

@@ -38,7 +38,6 @@ use log::{FORMAT, Log};
 use reserve::CompactionReserve;
 use rows::{Index, Indexer, Row};
 
-pub use directories::downgrade_storage;
 pub(crate) use directories::open;
 pub(crate) use identity::identity;
 pub(crate) use writer::Writer;
