@@ -1,8 +1,6 @@
 import test from 'ava'
 import { PhiAccrualDetector } from '../../ts/index.js'
-import { binding } from '../../ts/native.js'
 import type { PhiModel } from '../../ts/options/options.js'
-import { phiOf } from '../../ts/tools/phi-tail.js'
 
 test('phi is 0 before two heartbeats and rises with silence', (t) => {
   const detector = new PhiAccrualDetector()
@@ -94,25 +92,16 @@ test('phiAll() rejects invalid timestamps, detectors and output arrays', (t) => 
   t.throws(() => all([detector], 2_000, [0]), { code: 'ERR_HEARSAY_ARGUMENT', message: /^into/ })
 })
 
-test('phi in JavaScript matches the addon, for every model and elapsed time', (t) => {
-  const changed = new Float64Array(3)
+test('phi never falls with the elapsed time, in any model', (t) => {
   for (const model of ['normal', 'exponential', 'pekko'] satisfies PhiModel[]) {
-    for (const minStdDevMs of [0, 3, 100]) {
-      const native = binding().NativePhi.create({ model, minStdDevMs, acceptablePauseMs: 50 })
-      for (let i = 0, now = 0; i < 20; i++, now += 950 + ((i * 37) % 100)) {
-        changed[0] = now
-        native.heartbeats(changed, 1)
-      }
-      const last = changed[0] as number
-      let before = 0
-      for (let silence = 0; silence < 1e15; silence = silence * 1.01 + 0.7) {
-        const [ours, theirs] = [phiOf(model, changed, last + silence), native.phi(last + silence)]
-        // Far below the mean both values are almost 0, so the tolerance has a floor.
-        const near = Math.abs(ours - theirs) <= 1e-12 * Math.max(theirs, 1e-3)
-        t.true(near, `${model}, floor ${minStdDevMs}, after ${silence} ms: ${ours}, not ${theirs}`)
-        t.true(ours >= before - 1e-13 * before, `${model} falls at ${silence} ms`)
-        before = ours
-      }
+    const detector = new PhiAccrualDetector({ model, acceptablePauseMs: 50 })
+    for (let i = 0; i <= 20; i++) detector.heartbeat(i * 1_000)
+    let before = 0
+    for (let silence = 0; silence < 1e15; silence = silence * 1.01 + 0.7) {
+      const phi = detector.phi(20_000 + silence)
+      t.true(phi >= before - 1e-13 * before, `${model} falls at ${silence} ms`)
+      before = phi
     }
+    t.true(before > 8, model)
   }
 })

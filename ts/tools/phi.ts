@@ -3,7 +3,6 @@ import { callAddon, HearsayError } from '../common/errors.js'
 import { binding, type NativePhi, type PhiSettings } from '../native.js'
 import { model } from '../options/check.js'
 import type { PhiModel } from '../options/options.js'
-import { LAST_HEARTBEAT, phiOf } from './phi-tail.js'
 
 const phiOptions = object({
   model,
@@ -41,10 +40,7 @@ export interface PhiOptions {
  * recording a dozen heartbeats.
  */
 const HEARTBEAT_BATCH_SIZE = 32
-/**
- * Scratch array for calls to the addon, which reads a batch of heartbeat times from it, and writes back the
- * new mean and standard deviation.
- */
+/** Scratch array from which the addon reads a batch of heartbeat times. */
 const exchangeBuffer = new Float64Array(HEARTBEAT_BATCH_SIZE)
 
 /**
@@ -67,13 +63,8 @@ const exchangeBuffer = new Float64Array(HEARTBEAT_BATCH_SIZE)
  */
 export class PhiAccrualDetector {
   readonly #native: NativePhi
-  readonly #model: PhiModel
   readonly #threshold: number
-  /**
-   * The time of the last heartbeat, and the mean and standard deviation of the intervals. {@link phiOf}
-   * computes phi from these.
-   */
-  readonly #fit = Float64Array.of(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY, 1)
+  #lastHeartbeatMs = Number.NEGATIVE_INFINITY
   /** The first `#batchedCount` elements are heartbeats that the addon has not recorded yet. */
   readonly #batchedHeartbeats: number[] = []
   #batchedCount = 0
@@ -85,7 +76,6 @@ export class PhiAccrualDetector {
    */
   constructor(options?: PhiOptions) {
     const settings = phiOptions(options ?? {}, '') as PhiSettings
-    this.#model = (settings.model ?? 'normal') as PhiModel
     this.#threshold = settings.threshold ?? 8
     this.#native = callAddon(binding(), (addon) => addon.NativePhi.create(settings))
   }
@@ -96,21 +86,19 @@ export class PhiAccrualDetector {
    * @throws `ERR_HEARSAY_TIME` if `nowMs` is not finite, or is before the last heartbeat.
    */
   heartbeat(nowMs: number): void {
-    const last =
-      this.#batchedCount > 0 ? this.#batchedHeartbeats[this.#batchedCount - 1] : this.#fit[LAST_HEARTBEAT]
-    if (!(nowMs >= (last as number) && Number.isFinite(nowMs))) this.#throwInvalidTime(nowMs)
+    this.#checkTime(nowMs)
+    this.#lastHeartbeatMs = nowMs
     this.#batchedHeartbeats[this.#batchedCount++] = nowMs
     if (this.#batchedCount === HEARTBEAT_BATCH_SIZE) this.#flushHeartbeats()
   }
 
-  /** Passes the batched heartbeats to the addon, and reads back the new mean and deviation. */
+  /** Passes the batched heartbeats to the addon. */
   #flushHeartbeats(): void {
     const count = this.#batchedCount
     if (count === 0) return
     for (let i = 0; i < count; i++) exchangeBuffer[i] = this.#batchedHeartbeats[i] as number
     this.#batchedCount = 0
     this.#native.heartbeats(exchangeBuffer, count)
-    for (let i = 0; i < this.#fit.length; i++) this.#fit[i] = exchangeBuffer[i] as number
   }
 
   /**
@@ -119,16 +107,13 @@ export class PhiAccrualDetector {
    * @throws `ERR_HEARSAY_TIME`, as for {@link heartbeat}.
    */
   phi(nowMs: number): number {
-    const fit = this.#fit
-    if (this.#batchedCount > 0) this.#flushHeartbeats()
-    if (nowMs >= (fit[LAST_HEARTBEAT] as number) && Number.isFinite(nowMs))
-      return phiOf(this.#model, fit, nowMs)
-    return this.#throwInvalidTime(nowMs)
+    this.#checkTime(nowMs)
+    this.#flushHeartbeats()
+    return this.#native.phi(nowMs)
   }
 
   /**
-   * Returns the phi of many detectors, faster than one call for each. The results go into `into`, or into a
-   * new array.
+   * Returns the phi of many detectors. The results go into `into`, or into a new array.
    *
    * @throws `ERR_HEARSAY_TIME` as for {@link phi}, or `ERR_HEARSAY_ARGUMENT` if `into` is shorter than
    * `detectors`.
@@ -178,6 +163,10 @@ export class PhiAccrualDetector {
   get samples(): number {
     this.#flushHeartbeats()
     return this.#native.samples
+  }
+
+  #checkTime(nowMs: number): void {
+    if (!(Number.isFinite(nowMs) && nowMs >= this.#lastHeartbeatMs)) this.#throwInvalidTime(nowMs)
   }
 
   /**

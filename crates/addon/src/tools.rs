@@ -46,32 +46,17 @@ impl NativePhi {
         })
     }
 
-    /// Records the first `count` elements of the array as heartbeat times. Then overwrites its first three
-    /// elements with the last heartbeat's time, and the mean and standard deviation of the intervals, all in
-    /// ms. JavaScript computes phi from these. The mean is infinite while phi stays 0.
+    /// Records the first `count` elements of the array as heartbeat times, in ms.
     #[napi]
-    pub fn heartbeats(
-        &mut self,
-        env: &Env,
-        mut times: Float64ArraySlice<'_>,
-        count: u32,
-    ) -> Result<(), JsError> {
-        let mut last = f64::NEG_INFINITY;
+    pub fn heartbeats(&mut self, env: &Env, times: Float64ArraySlice<'_>, count: u32) -> Result<(), JsError> {
         for &now_ms in times.iter().take(count as usize) {
             self.inner.heartbeat(now_ms).map_err(phi_refused)?;
-            last = now_ms;
         }
         self.memory.report(env, self.inner.samples().next_power_of_two() * size_of::<u64>());
-        let (mean_ms, std_dev_ms) = self.inner.fit().unwrap_or((f64::INFINITY, 1.0));
-        // SAFETY: the JavaScript thread is blocked in this call, so nothing else accesses the array's memory.
-        for (place, value) in unsafe { times.as_mut() }.iter_mut().zip([last, mean_ms, std_dev_ms]) {
-            *place = value;
-        }
         Ok(())
     }
 
-    /// Phi at the given time. JavaScript computes phi itself, and calls this only to get the error for an
-    /// invalid time.
+    /// Phi at the given time, in ms.
     #[napi]
     pub fn phi(&self, now_ms: f64) -> Result<f64, JsError> {
         self.inner.phi(now_ms).map_err(phi_refused)
