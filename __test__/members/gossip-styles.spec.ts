@@ -34,13 +34,12 @@ for (const [name, gossip] of Object.entries(variants)) {
   })
 }
 
-test('members of different styles converge, also with one that sets a mode', async (t) => {
+test('members of different styles converge', async (t) => {
   const styles = ['tree', 'push', 'pull', 'push-pull', 'lazy-push'] as const
-  const gossips = [...styles.map((style) => ({ style })), { mode: 'pull-only' } as const]
-  await using test = await createSteadyCluster(6, (i) => ({ gossip: gossips[i] }))
+  await using test = await createSteadyCluster(styles.length, (i) => ({ gossip: { style: styles[i] } }))
   test.clusters.forEach((cluster, i) => void cluster.state.set(`from/${i}`, i))
   await test.converged({ timeoutMs: 60_000 })
-  for (const cluster of test.clusters) t.is(cluster.state.size, 6)
+  for (const cluster of test.clusters) t.is(cluster.state.size, styles.length)
 })
 
 test('in pure rounds, a write moves only when one of two members starts an exchange', async (t) => {

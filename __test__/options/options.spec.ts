@@ -109,9 +109,6 @@ test(
   'unknown option seed; did you mean seeds?',
 )
 test('rejects the option join and suggests seeds', refused, { join: [] }, O, /join; did you mean seeds\?$/)
-test("the gossip mode 'push-only' is 'push'", (t) => {
-  t.is(checkClusterOptions({ gossip: { mode: 'push-only' } }).gossip?.mode, 'push')
-})
 test(
   'rejects an unknown nested option with a suggestion',
   refused,
@@ -181,9 +178,9 @@ test(
 test(
   'rejects an unknown gossip mode',
   refused,
-  { gossip: { mode: 'shout' } },
+  { gossip: { style: 'shout' } },
   O,
-  "gossip.mode must be 'push-pull' or 'push' or 'pull' or 'pull-only', got 'shout'",
+  "gossip.style must be 'tree' or 'push' or 'pull' or 'push-pull' or 'lazy-push', got 'shout'",
 )
 const rumor = (rumor: unknown) => ({ gossip: { rumor } })
 const whole = /^gossip\.rumor must be 'adaptive' or \{ feedback, loss, k \}, got /

@@ -4,7 +4,6 @@ import { text } from 'node:stream/consumers'
 import test, { type ExecutionContext } from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import type { Cluster } from '../../ts/index.js'
-import { checkAction } from '../../ts/playground/actions.js'
 import { Experiment } from '../../ts/playground/experiment.js'
 import { type Action, KEYS_MAX, MEMBERS_MAX, type Settings } from '../../ts/playground/model.js'
 import { servePlayground } from '../../ts/playground/server.js'
@@ -86,10 +85,6 @@ test.serial('bad and excessive input gets a message that names the cause', async
     [{ type: 'delete', member: 'm1', key: 'a' }, /^400 m1 has no value for this key/],
     [{ type: 'configure', settings: { fanout: 17 } }, /^400 settings.fanout must be an integer in 1\.\.16/],
     [{ type: 'configure', settings: { bind: '0.0.0.0:0' } }, /^400 unknown option settings.bind/],
-    [
-      { type: 'configure', settings: { style: 'push', mode: 'push' } },
-      /^400 settings.mode must be omitted if /,
-    ],
     [{ type: 'story', id: 'none' }, /^400 there is no story 'none'/],
     [{ type: 'split' }, /^400 a split needs two members/],
     [{ type: 'heal' }, /^400 the cluster is not split/],
@@ -107,17 +102,6 @@ test.serial('bad and excessive input gets a message that names the cause', async
     [503],
   )
   for (const page of pages) await page.body?.cancel()
-})
-
-test('an action can still select a style by the setting mode', (t) => {
-  const settingsOf = (mode: string) => checkAction({ type: 'configure', settings: { mode, fanout: 1 } })
-  t.deepEqual(
-    ['tree', 'push-pull', 'push', 'pull', 'pull-only'].map(settingsOf),
-    ['tree', 'push-pull', 'push', 'lazy-push', 'pull'].map((style) => ({
-      type: 'configure',
-      settings: { style, fanout: 1 },
-    })),
-  )
 })
 
 test.serial('the playground has at most 32 members, and restarts do not count', async (t) => {

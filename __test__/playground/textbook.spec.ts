@@ -25,7 +25,7 @@ test('the preset has pure rounds, which are long enough for the three messages o
 test('the options name the style, and the flush only where it departs from the default', (t) => {
   const flushes = STYLES.map((style) => {
     const options = [false, true].map((flush) => optionsOf({ ...INITIAL_SETTINGS, style, flush }).gossip)
-    for (const gossip of options) t.like(gossip, { style, mode: undefined })
+    for (const gossip of options) t.like(gossip, { style })
     return [style, options.flatMap((gossip) => gossip?.flush ?? [])]
   })
   t.deepEqual(Object.fromEntries(flushes), {

@@ -358,7 +358,7 @@ test('without a quorum, that problem comes first, and the last known locks stay 
 })
 
 test('a phone shows a long topic within its width, code in problems, and aligned sizes with bars', async (t) => {
-  await using own = await createTestCluster(1, { logger: {}, gossip: { mode: 'pull-only' } })
+  await using own = await createTestCluster(1, { logger: {}, gossip: { style: 'pull' } })
   const [self] = own.clusters as [Cluster]
   const topic = 'x'.repeat(250)
   self.state.set('large/1', 'x'.repeat(75_000))
@@ -368,7 +368,7 @@ test('a phone shows a long topic within its width, code in problems, and aligned
   t.teardown(() => clearInterval(publishing))
   const page = await newPage(t, { viewport: { width: 390, height: 900 } })
   await page.goto((await self.listen({ port: 0 })).url)
-  await page.getByText('gossip: pull-only').waitFor()
+  await page.getByText('gossip: pull').waitFor()
   await page.locator('.topics button').click()
   clearInterval(publishing)
   t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0)

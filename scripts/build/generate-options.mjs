@@ -143,7 +143,7 @@ function rows() {
     const [, meaning, range = '', fallback] = /^(.*\.) (?:([^;]*); )?[Dd]efault (.*)\.$/.exec(flat(doc)) ?? []
     if (fallback === undefined)
       throw new Error(`${TYPES}: the comment of ${group}${name} must end with its default`)
-    const prose = linked(meaning.replace(/^@deprecated/, 'Deprecated.'))
+    const prose = linked(meaning)
     const cells = [`\`${group}${name}\``, grouped(fallback), grouped(range), prose]
     found.set(`${group}${name}`, `| ${cells.join(' | ')} |\n`)
   }

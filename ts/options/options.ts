@@ -98,14 +98,6 @@ export interface ClusterOptions {
          */
         rumor?: 'adaptive' | RumorInterest | undefined
         // </gossip>
-        /**
-         * @deprecated Use `style` instead; setting both is rejected. `'push'` or `'push-only'` selects the style
-         * `'push'`, `'pull'` selects `'lazy-push'`, and `'pull-only'` selects `'pull'`. `'push-pull'` selects
-         * `'tree'`, or `'push-pull'` if you set a `rumor` rule or `flush: false`. Without `style`, `flush`
-         * defaults to true, so add `flush: true` when you switch to the style `'push'` or `'push-pull'`.
-         * Default `'push-pull'`.
-         */
-        mode?: 'push-pull' | 'push' | 'push-only' | 'pull' | 'pull-only' | undefined
       }
     | undefined
   /** How failed members are detected. */

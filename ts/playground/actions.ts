@@ -11,18 +11,8 @@ const textOf =
 
 const within = (name: keyof typeof RANGES): Check<number> => integer(RANGES[name][0], RANGES[name][1])
 
-/** The style that each value of the older setting `mode` selects. */
-const STYLE_OF_MODE = {
-  tree: 'tree',
-  'push-pull': 'push-pull',
-  push: 'push',
-  pull: 'lazy-push',
-  'pull-only': 'pull',
-} as const
-
-const givenSettings = object({
+const settings = object({
   style: oneOf(...STYLES),
-  mode: oneOf(...(Object.keys(STYLE_OF_MODE) as (keyof typeof STYLE_OF_MODE)[])),
   fanout: within('fanout'),
   intervalMs: within('intervalMs'),
   flush: boolean,
@@ -36,13 +26,6 @@ const givenSettings = object({
   jitterMs: within('jitterMs'),
   lossPercent: within('lossPercent'),
 })
-
-const settings: Check<unknown> = (value, path) => {
-  const { mode, ...others } = givenSettings(value, path)
-  if (mode === undefined) return others
-  if (others.style !== undefined) throw wrong(`${path}.mode`, `omitted if ${path}.style is set`, mode)
-  return { ...others, style: STYLE_OF_MODE[mode] }
-}
 
 const member = textOf(1, 16)
 const key = textOf(1, KEY_LENGTH_MAX)

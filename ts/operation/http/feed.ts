@@ -4,7 +4,7 @@ import { clearInterval, epochMs, performance, setInterval } from '../../common/t
 import type { ClusterRing } from '../../coordination/ring.js'
 import { internalsOf, limitReporterOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
-import { gossipNames } from '../../options/gossip.js'
+import { styleOf } from '../../options/gossip.js'
 import type { OperatedCluster } from '../operated.js'
 import { queryNativeThreads, queryResponsiveMembers, type SilentMember } from '../operator/query.js'
 import { REPORTED_LOCKS_MAX } from '../operator/report.js'
@@ -112,7 +112,7 @@ export class EventFeed {
       members,
       root: cluster.root(),
       health: rankedHealth(cluster),
-      ...gossipNames(gossip),
+      gossipStyle: styleOf(gossip),
       phiThreshold,
     })
     if (options.log) for (const line of this.#recentLogLines) stream.send('log', line)

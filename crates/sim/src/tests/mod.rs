@@ -19,7 +19,6 @@ mod messages;
 mod missing_seeds;
 mod one_way;
 mod options;
-mod released_gossip;
 mod repairs;
 mod returning;
 mod scenarios;

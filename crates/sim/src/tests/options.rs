@@ -182,9 +182,7 @@ fn each_option_has_its_documented_effect() {
     for (group, rows) in GROUPS {
         let prefix = format!("| `{group}.");
         let manual = include_str!("../../../../docs/reference/options.md").lines();
-        // TypeScript translates deprecated options, so the engine does not have them.
-        let current = manual.filter(|line| !line.contains("| Deprecated."));
-        for (name, _) in current.filter_map(|line| line.strip_prefix(&prefix)?.split_once('`')) {
+        for (name, _) in manual.filter_map(|line| line.strip_prefix(&prefix)?.split_once('`')) {
             assert!(rows.iter().any(|row| row.0.contains(name)), "{group}.{name} has no row");
         }
         for (row, (options, measure, expected)) in rows.iter().enumerate() {
