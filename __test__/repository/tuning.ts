@@ -4,7 +4,7 @@ import { dirname, join, sep } from 'node:path'
 
 /** The helpers and options that change these defaults. A profile, and the timeout of a single call, do not count. */
 const TUNING = {
-  js: /\b(EXTENDS_LEASES|makeSteady|failureDetector|blockedMaxMs|slowClock|tickingClock)\b/,
+  js: /\b(EXTENDS_LEASES|leasesPreload|makeSteady|failureDetector|blockedMaxMs|slowClock|tickingClock)\b/,
   rust: /\bextend_leases\b|\.(detector|locks)\.[\w.]+ [*/+-]?=(?!=)/,
 }
 

@@ -1,5 +1,6 @@
 // Steady members outwait a busy machine. The library's fallbacks are meant for peers that are stuck, but a starved
 // test process triggers them too, and the test then sees a weaker result.
+import { createRequire } from 'node:module'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { DEFAULT_TIMEOUT_MS } from '../../ts/addon/pending.js'
 import { Clock } from '../../ts/common/clock.js'
@@ -19,11 +20,15 @@ export const OUTLASTS_STALL_MS = 6_000
 /** Locks and atomic updates outlast a stall of about 10 s, and a failover can take 47 s. All voters need it. */
 export const LONG_LEASES: ClusterOptions = { [EXTENDS_LEASES]: true } as object
 
-/** Gives {@link LONG_LEASES} to every member of this test file, including those of its child processes. */
+/**
+ * Gives {@link LONG_LEASES} to every member of this test file, including those of its child processes. Call it
+ * before the addon is loaded.
+ */
 export function extendLeases(): void {
-  Reflect.set(globalThis, EXTENDS_LEASES, true)
-  const preload = `data:text/javascript,globalThis[Symbol.for('${EXTENDS_LEASES.description}')]=true`
-  process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --import=${preload}`
+  const require = createRequire(import.meta.url)
+  const leasesPreload = require.resolve('./extend-leases.cjs')
+  require(leasesPreload)
+  process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --require=${JSON.stringify(leasesPreload)}`
 }
 
 /** The profile's failure detector, for a steady cluster in which a member must be declared dead. */

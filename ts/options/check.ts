@@ -22,7 +22,7 @@ import { LEVELS, type Logger } from '../common/log.js'
 import { tags } from '../common/member.js'
 import { signal } from '../common/wait.js'
 import type { StartOptions } from '../native.js'
-import { consistentGossip, engineGossip, mode } from './gossip.js'
+import { consistentGossip, engineGossip, INSTEAD_OF_MODE } from './gossip.js'
 import type { ClusterOptions, PhiModel } from './options.js'
 
 /** Hints for option names that users guess or know from other libraries. Each completes "did you mean". */
@@ -185,7 +185,7 @@ const rumor: Check<'adaptive' | Required<ReturnType<typeof demers>>> = (value, p
   throw wrong(path, "'adaptive' or { feedback, loss, k }", value)
 }
 
-const gossip = object({
+const gossipShape = {
   // <gossip> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
   style: oneOf('tree', 'push', 'pull', 'push-pull', 'lazy-push'),
   intervalMs: integer(10, 60_000),
@@ -193,8 +193,8 @@ const gossip = object({
   flush: boolean,
   rumor,
   // </gossip>
-  mode,
-})
+}
+const gossip = object(gossipShape, { mode: INSTEAD_OF_MODE })
 
 const logger: Check<Logger> = (value, path) => {
   // Some loggers are functions with these methods. Reject a plain function, such as `console.log`, which
@@ -322,7 +322,7 @@ export interface CheckedOptions extends Omit<ClusterOptions, Filled> {
 }
 
 /**
- * @internal A switch for hearsay's own tests, among a member's options or on `globalThis`. With `true`, locks outlast
+ * @internal A switch for hearsay's own tests, among a member's options. With `true`, locks outlast
  * long stalls of the process.
  */
 export const EXTENDS_LEASES: unique symbol = Symbol.for('hearsay.extendsLeases')
@@ -348,7 +348,7 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
     tags: checked.tags ?? {},
     keys: checked.keys ?? [],
     waitsForState: checked.joinTimeoutMs === undefined,
-    extendsLeases: [options ?? {}, globalThis].some((scope) => Reflect.get(scope, EXTENDS_LEASES) === true),
+    extendsLeases: Reflect.get(options ?? {}, EXTENDS_LEASES) === true,
     profile: checked.profile ?? 'lan',
     codec: checked.codec ?? 'json',
     joinTimeoutMs: checked.joinTimeoutMs ?? 1_000,
