@@ -60,7 +60,7 @@ test('--help lists every command, and each command has its own help', async (t) 
     )
   const pairs = ['watch members', 'kv default', 'kv get', 'kv set', 'kv delete', 'kv list', 'kv watch']
   const keys = ['keys list', 'keys install', 'keys use', 'keys remove']
-  const data = ['namespaces', 'counters', 'kv export', 'kv import', 'backup', 'restore', 'storage downgrade']
+  const data = ['namespaces', 'counters', 'kv export', 'kv import', 'backup', 'restore']
   const incident = ['memory', 'topics', 'follow', 'slow']
   t.deepEqual([...names].sort(), [...wanted, ...pairs, ...keys, ...data, ...incident].sort())
   const family = await hearsay(['keys', '--help'])
@@ -317,7 +317,7 @@ test('simulate prints a table and a plot, and reads --config', async (t) => {
     [2, 3],
   )
   const others = ['rumor', 'partition'].map((kind) =>
-    hearsay(['simulate', kind, '--members', '3', '--set', 'gossip.mode=push-only']),
+    hearsay(['simulate', kind, '--members', '3', '--set', 'gossip.style=push']),
   )
   const printed = stdout + (await Promise.all(others)).map((run) => run.stdout).join('')
   t.regex(printed, /^lost host: until the first suspicion .*^until 99% .*^members split off +\d$/ms)
@@ -366,6 +366,6 @@ test('keys install, use and remove update the keys file of an agent', async (t) 
   t.is(readFileSync(file, 'utf8'), fresh)
   if (process.platform !== 'win32') t.is(statSync(file).mode & 0o777, 0o600)
   b.state.set('k', 1)
-  await b.state.spread('k', { members: 1 })
+  await b.state.spread('k', { others: 1 })
   t.is(await leaving(agent, to), 0)
 })

@@ -24,7 +24,7 @@ const WAITS: Record<string, (tools: Tools) => Promise<unknown>> = {
   'state.watch': ({ cluster, signal }) => cluster.state.watch('nothing/', { signal }).next(),
   'state.spread': ({ cluster, signal }) => {
     cluster.state.set('k', 1)
-    return cluster.state.spread('k', { members: 9, timeoutMs: 600_000, signal })
+    return cluster.state.spread('k', { others: 9, timeoutMs: 600_000, signal })
   },
   send: ({ cluster, peer, signal }) =>
     cluster.send(peer.self.name, 'jobs', 1, { timeoutMs: 600_000, signal }),
@@ -146,7 +146,7 @@ test('completed calls leave no listeners on a long-lived signal', async (t) => {
     await cluster.state.watch('', { signal }).return?.()
     await cluster.events({ signal }).return?.()
     cluster.state.set('k', i)
-    await t.throwsAsync(cluster.state.spread('k', { members: 1, timeoutMs: 1, signal }))
+    await t.throwsAsync(cluster.state.spread('k', { others: 1, timeoutMs: 1, signal }))
   }
   t.is(getEventListeners(signal, 'abort').length, 0)
   const started = await Cluster.start({ signal })

@@ -199,7 +199,7 @@ const state = async (is: Is, typed: State<Schema>, plain: State): Promise<void> 
   is<string[]>()(plain.keys())
   is<[string, unknown][]>()(plain.entries({ prefix: 'a' }))
   is<void>()(
-    await plain.spread('k', { members: 3, version: 'v', timeoutMs: 1, signal: AbortSignal.timeout(1) }),
+    await plain.spread('k', { others: 3, version: 'v', timeoutMs: 1, signal: AbortSignal.timeout(1) }),
   )
   is<void>()(await plain.flush())
   is<void>()(await plain.flush({ timeoutMs: 1, signal: AbortSignal.timeout(1) }))
@@ -229,7 +229,7 @@ const state = async (is: Is, typed: State<Schema>, plain: State): Promise<void> 
   // @ts-expect-error no such option
   await plain.spread('k', { all: true })
   // @ts-expect-error no such key
-  await typed.spread('follower', { members: 1 })
+  await typed.spread('follower', { others: 1 })
   is<Written>()(await typed.setAndSpread('leader', 'a', { ttlMs: 1, timeoutMs: 1 }))
   is<void>()(await typed.deleteAndSpread('leader', { signal: AbortSignal.timeout(1) }))
   // @ts-expect-error wrong type of value

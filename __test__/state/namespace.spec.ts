@@ -23,7 +23,7 @@ test('the keys of a namespace are separate in lists, counts and watchers', async
   ours.state.set('k', Buffer.from([0, 255, 34]))
   const { version } = ours.state.set('page/1', Buffer.from('<p>'))
   a.state.set('last', true)
-  await ours.state.spread('page/1', { version, members: 1 })
+  await ours.state.spread('page/1', { version, others: 1 })
   ours.state.delete('k')
   await following
   t.deepEqual(

@@ -350,28 +350,28 @@ test('spread() resolves when the requested number of peers have the version or a
   const [a, b] = tc.clusters as [Cluster, Cluster]
   t.is(a.metrics().talk.pollsSent, 0, 'nothing is sent unless somebody waits')
   const first = a.state.set('k', 1)
-  await a.state.spread('k', { version: first.version, members: 2 })
+  await a.state.spread('k', { version: first.version, others: 2 })
   for (const cluster of tc.clusters) t.is(cluster.state.get('k'), 1)
   b.state.delete('k')
-  await b.state.spread('k', { members: 2 })
+  await b.state.spread('k', { others: 2 })
   for (const cluster of tc.clusters) t.false(cluster.state.has('k'), 'a delete counts')
-  await b.state.spread('k', { version: first.version, members: 2 })
+  await b.state.spread('k', { version: first.version, others: 2 })
   const replaced = a.state.set('k', 2)
   a.state.set('k', 3)
-  await a.state.spread('k', { version: replaced.version, members: 2 })
+  await a.state.spread('k', { version: replaced.version, others: 2 })
   t.true([2, 3].includes(b.state.get('k') as number))
   await until(() => b.state.get('k') === 3)
 
   tc.isolate(2)
   a.state.set('k', 4)
-  await a.state.spread('k', { members: 1 })
-  await t.throwsAsync(a.state.spread('k', { members: 2, timeoutMs: OUTLASTS_STALL_MS }), {
+  await a.state.spread('k', { others: 1 })
+  await t.throwsAsync(a.state.spread('k', { others: 2, timeoutMs: OUTLASTS_STALL_MS }), {
     code: 'ERR_HEARSAY_TIMEOUT',
     message:
       "replication of 'k' timed out after 6000 ms with 1 of 2 acknowledgements: no acknowledgement from m2. The write was applied and will keep replicating; do not repeat it.",
   })
   tc.heal()
-  await a.state.spread('k', { members: 2, timeoutMs: 60_000 })
+  await a.state.spread('k', { others: 2, timeoutMs: 60_000 })
 })
 
 test('spread() without a count waits for all live members, even as they join and leave', async (t) => {
@@ -398,23 +398,26 @@ test('spread() without a count waits for all live members, even as they join and
 test('spread() rejects on invalid arguments, abort and stop', async (t) => {
   const cluster = await Cluster.start()
   const { state } = cluster
-  await t.throwsAsync(state.spread('k', { members: 1 }), { code: 'ERR_HEARSAY_KEY', message: /known/ })
-  await t.throwsAsync(state.spread('', { members: 1 }), { code: 'ERR_HEARSAY_KEY' })
+  await t.throwsAsync(state.spread('k', { others: 1 }), { code: 'ERR_HEARSAY_KEY', message: /known/ })
+  await t.throwsAsync(state.spread('', { others: 1 }), { code: 'ERR_HEARSAY_KEY' })
   state.set('k', 1)
-  await t.throwsAsync(state.spread('k', { members: 0 }), { message: /^spread\.members must be/ })
-  await t.throwsAsync(state.spread('k', { members: 1, version: 'x' }), {
+  await t.throwsAsync(state.spread('k', { others: 0 }), { message: /^spread\.others must be/ })
+  await t.throwsAsync(state.spread('k', { members: 1 } as object), {
+    message: 'unknown option spread.members; did you mean spread.others?',
+  })
+  await t.throwsAsync(state.spread('k', { others: 1, version: 'x' }), {
     message: /^spread\.version must be/,
   })
-  await t.throwsAsync(state.spread('k', { members: 1, signal: AbortSignal.abort() }), { name: 'AbortError' })
+  await t.throwsAsync(state.spread('k', { others: 1, signal: AbortSignal.abort() }), { name: 'AbortError' })
   const controller = new AbortController()
-  const aborted = state.spread('k', { members: 1, signal: controller.signal, timeoutMs: 60_000 })
+  const aborted = state.spread('k', { others: 1, signal: controller.signal, timeoutMs: 60_000 })
   controller.abort()
   await t.throwsAsync(aborted, { name: 'AbortError' })
-  const pending = state.spread('k', { members: 1, timeoutMs: 60_000 })
+  const pending = state.spread('k', { others: 1, timeoutMs: 60_000 })
   const rejected = t.throwsAsync(pending, { code: 'ERR_HEARSAY_STOPPED' })
   await cluster.stop()
   await rejected
-  await t.throwsAsync(state.spread('k', { members: 1 }), { code: 'ERR_HEARSAY_STOPPED' })
+  await t.throwsAsync(state.spread('k', { others: 1 }), { code: 'ERR_HEARSAY_STOPPED' })
 })
 
 test('setDefault() loses to concurrent writes and deletes, and applies if there are none', async (t) => {

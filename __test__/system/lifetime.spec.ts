@@ -78,7 +78,7 @@ test('what waits when the cluster stops rejects with ERR_HEARSAY_STOPPED, and it
     const code = (promise) => promise.then(() => 'resolved', (error) => error.code)
     const waiting = [
       code(c.waitFor({ members: 3, timeoutMs: 60_000 })),
-      code(c.state.spread('k', { members: 5, timeoutMs: 60_000 })),
+      code(c.state.spread('k', { others: 5, timeoutMs: 60_000 })),
       code(c.query('never', 1, { timeoutMs: 60_000 }).next().then(({ done }) => { throw { code: done ? 'done' : 'answer' } })),
       code(c.state.watch().next().then(({ done }) => { throw { code: done ? 'done' : 'change' } })),
       code(c.events().next().then(({ done }) => { throw { code: done ? 'done' : 'event' } })),
@@ -127,7 +127,7 @@ test('twenty workers are terminated while every kind of call is pending', async 
     const quiet = (promise) => promise.catch(() => {})
     quiet(c.waitFor({ members: 9, timeoutMs: 60_000 }))
     c.state.set('k', 'x'.repeat(100_000))
-    quiet(c.state.spread('k', { members: 5, timeoutMs: 60_000 }))
+    quiet(c.state.spread('k', { others: 5, timeoutMs: 60_000 }))
     quiet(c.broadcast('t', 1).reached({ timeoutMs: 60_000 }))
     quiet(c.send('d', 't', 'x'.repeat(100_000)))
     quiet(c.query('slow', 1, { timeoutMs: 60_000 }).next())

@@ -14,10 +14,10 @@ export const signal: Check<AbortSignal> = only('an AbortSignal', (value) => valu
 /** Validates a timeout in milliseconds. */
 export const timeoutMs: Check<number> = integer(0, 2_147_483_647)
 
-/** @internal Validators for the options of `ready` and `waitFor`, which wait for a number of members. */
-export const waitShape = { timeoutMs, signal, members: integer(1, 65_535) }
+/** Validates a number of members. */
+export const memberCount: Check<number> = integer(1, 65_535)
 
-const waitForMembersOptions = object(waitShape)
+const waitForMembersOptions = object({ timeoutMs, signal, members: memberCount })
 const waitOptions = object({ timeoutMs, signal })
 
 /** Duration and cancellation of a loop over changes or events. */

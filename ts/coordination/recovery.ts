@@ -3,7 +3,7 @@ import { object, only } from '../common/check.js'
 import { callAddon, HearsayError } from '../common/errors.js'
 import { quoteForShell } from '../common/plain.js'
 import { performance, sleep } from '../common/timers.js'
-import { type WaitOptions, waitShape } from '../common/wait.js'
+import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
 import { awaitGrant } from './bootstrap.js'
 import type { Locks } from './lock.js'
@@ -60,8 +60,8 @@ const WARNINGS = [
 ]
 
 const checkOptions = object({
-  timeoutMs: waitShape.timeoutMs,
-  signal: waitShape.signal,
+  timeoutMs,
+  signal,
   confirm: only<string>(
     'the plan of a preview (16 hex digits)',
     (value) => typeof value === 'string' && /^[0-9a-f]{16}$/i.test(value),

@@ -1,9 +1,9 @@
 import type { Acknowledged } from '../addon/pending.js'
 import { object, only } from '../common/check.js'
 import { HearsayError, messageOf } from '../common/errors.js'
-import { type Wait, type WaitOptions, waitShape } from '../common/wait.js'
+import { memberCount, signal, timeoutMs, type Wait, type WaitOptions } from '../common/wait.js'
 
-/** Options of `state.spread`. Prefer {@link OthersOptions}. */
+/** Options of `state.spread`. */
 export interface SpreadOptions extends WaitOptions {
   /**
    * Timeout in milliseconds. The default outlasts failure detection: twice `failureDetector.patienceMs` plus
@@ -15,16 +15,8 @@ export interface SpreadOptions extends WaitOptions {
    * delete.
    */
   version?: string | undefined
-  /**
-   * The same as {@link OthersOptions.others}. Unlike other `members` options, it does not count this member.
-   */
-  members: number
-}
-
-/** Options of `state.spread`. */
-export interface OthersOptions extends Omit<SpreadOptions, 'members'> {
   /** How many other members must acknowledge the version. Default: all live members. */
-  others: number
+  others?: number | undefined
 }
 
 const version = only<string>(
@@ -32,10 +24,10 @@ const version = only<string>(
   (value) => typeof value === 'string' && /^[0-9a-f]{32}$/.test(value),
 )
 
-const spreadOptions = object({ ...waitShape, others: waitShape.members, version })
+const spreadOptions = object({ timeoutMs, signal, others: memberCount, version }, { members: 'others?' })
 
 /** The checked options of `state.spread`. */
-export interface Spread extends Omit<Wait, 'members'> {
+export interface Spread extends Wait {
   /** How many other members must acknowledge the write; undefined for all live members. */
   others: number | undefined
   version?: string
@@ -43,8 +35,7 @@ export interface Spread extends Omit<Wait, 'members'> {
 
 /** Checks the options of `state.spread`. */
 export function checkSpread(options: unknown, call: string): Spread {
-  const { members, others = members, ...rest } = spreadOptions(options ?? {}, call)
-  return { ...rest, others }
+  return { others: undefined, ...spreadOptions(options ?? {}, call) }
 }
 
 /** @internal The error of a `spread` that has timed out. */

@@ -35,7 +35,7 @@ import type { NativeCluster } from '../native.js'
 import { ownValue, sharedValue } from './decoded.js'
 import type { Durability } from './durability.js'
 import { type CheckedFence, type Fence, type FenceOptions, throwFenceLost } from './fence.js'
-import { checkSpread, explainUnknownKey, type OthersOptions, type SpreadOptions } from './spread.js'
+import { checkSpread, explainUnknownKey, type SpreadOptions } from './spread.js'
 import type { CurrentValue, UpdateOptions, Updates } from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
 
@@ -413,10 +413,7 @@ export class State<S extends SchemaShape = NoSchema> {
    * await cluster.state.spread('config', { version, others: 2 })
    * ```
    */
-  async spread(
-    key: KeyOf<S>,
-    options?: SpreadOptions | OthersOptions | Omit<OthersOptions, 'others'>,
-  ): Promise<void> {
+  async spread(key: KeyOf<S>, options?: SpreadOptions): Promise<void> {
     const full = this.#fullKey(key)
     const checked = checkSpread(options, 'spread')
     const timeoutMs = checked.timeoutMs ?? this.#callAddon((native) => native.detectionMs())
@@ -477,7 +474,7 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   /** Waits for the replication of a write that was just applied, so each error has `mayHaveRun`. */
-  async #spreadOwnWrite(key: KeyOf<S>, options: Omit<SpreadOptions, 'members'>): Promise<void> {
+  async #spreadOwnWrite(key: KeyOf<S>, options: SpreadOptions): Promise<void> {
     try {
       await this.spread(key, options)
     } catch (error) {
