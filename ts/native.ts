@@ -60,7 +60,7 @@ function loadAddon(): typeof Binding {
     const text = explainLoadFailure(currentPlatform(libc), cause, attempt(builtPlatforms))
     throw new HearsayError('ERR_HEARSAY_ADDON', text, { cause })
   }
-  // NAPI_RS_NATIVE_LIBRARY_PATH may be meant for another addon.
+  // The loader that napi-rs generates obeys NAPI_RS_NATIVE_LIBRARY_PATH, which may be meant for another addon.
   if (typeof addon.nativeVersion !== 'function') {
     const text = "the loaded native addon is not hearsay's; set HEARSAY_ADDON_PATH to hearsay's binary"
     throw new HearsayError('ERR_HEARSAY_ADDON', text)
@@ -74,24 +74,21 @@ function loadAddon(): typeof Binding {
 /** Loads the binary that the environment names, or else that of the installed package. */
 function requireAddon(libc: Libc | null): typeof Binding {
   const ownPath = process.env.HEARSAY_ADDON_PATH?.trim()
-  if (ownPath) return requireBinary(ownPath, 'HEARSAY_ADDON_PATH')
+  if (ownPath) return requireBinary(ownPath)
   const root = findInstallation()
   if (root !== undefined) {
     const require = Module.createRequire(join(root, 'dist', 'index.cjs'))
     return loadMusl(require, libc) ?? (require('../native/hearsay.cjs') as typeof Binding)
   }
-  // The package's loader reads this variable, but a bundle without the package has no loader.
-  const sharedPath = process.env.NAPI_RS_NATIVE_LIBRARY_PATH
-  if (sharedPath) return requireBinary(sharedPath, 'NAPI_RS_NATIVE_LIBRARY_PATH')
   throw new HearsayError('ERR_HEARSAY_ADDON', explainBundled(runningFile()))
 }
 
-/** Loads the binary at the `path` that `variable` holds. A relative path starts at the working directory. */
-function requireBinary(path: string, variable: string): typeof Binding {
+/** Loads the binary that `HEARSAY_ADDON_PATH` names. A relative path starts at the working directory. */
+function requireBinary(path: string): typeof Binding {
   try {
     return Module.createRequire(process.execPath)(resolve(path)) as typeof Binding
   } catch (cause) {
-    const text = `the native addon cannot be loaded from ${variable}: ${causeMessages(cause).join('; ')}`
+    const text = `the native addon cannot be loaded from HEARSAY_ADDON_PATH: ${causeMessages(cause).join('; ')}`
     throw new HearsayError('ERR_HEARSAY_ADDON', text, { cause })
   }
 }
@@ -109,7 +106,7 @@ function builtPlatforms(): string[] {
  * Node.js on a glibc system.
  */
 function loadMusl(require: NodeJS.Require, libc: Libc | null): typeof Binding | undefined {
-  if (libc !== 'musl' || process.env.NAPI_RS_NATIVE_LIBRARY_PATH) return undefined
+  if (libc !== 'musl') return undefined
   const suffix = `linux-${process.arch}-musl`
   for (const name of [`../native/hearsay.${suffix}.node`, packageOf(suffix)]) {
     try {

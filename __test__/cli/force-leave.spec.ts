@@ -87,9 +87,9 @@ test.serial('a voter that was seen to exit is removed without a warning', async 
   t.deepEqual(lockWarnings(), [])
 })
 
-test('force-leave warns and works with a member that has no preview', async (t) => {
+test('force-leave warns and works with a member that forbids the preview', async (t) => {
   const server = createServer(({ method }, response) =>
-    response.writeHead(method === 'POST' ? 200 : 405).end('{}'),
+    response.writeHead(method === 'POST' ? 200 : 403).end('{}'),
   )
   t.teardown(() => void server.close())
   await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -145,14 +145,7 @@ test('log lines are printed only if NODE_DEBUG is set', async (t) => {
 
 test('pino prints the error of a failed leader, and no duplicate name field', async (t) => {
   const lines: string[] = []
-  const heard: Record<string, unknown>[] = []
-  const printing = pino({ name: 'shop' }, { write: (line: string) => void lines.push(line) })
-  const logger: Logger = {
-    warn(fields, message) {
-      heard.push(fields as Record<string, unknown>)
-      printing.warn(fields, message)
-    },
-  }
+  const logger = pino({ name: 'shop', level: 'warn' }, { write: (line: string) => void lines.push(line) })
   await using cluster = await Cluster.start({ name: 'worker', cluster: 'shop', logger })
   const failure = new Error('the mail server refuses the login')
   const task = cluster.lead('digest', async () => {
@@ -168,9 +161,6 @@ test('pino prints the error of a failed leader, and no duplicate name field', as
     task: 'digest',
     err: { type: 'Error', message: failure.message, stack: failure.stack },
   })
-  // Existing loggers may read these two field names.
-  t.is(heard[0]?.error, failure)
-  t.is(heard[0]?.name, 'worker')
 })
 
 test('a winston logger gets the message, the fields and the error in one object', async (t) => {
@@ -212,79 +202,20 @@ test('a winston logger with syslog levels gets warnings, with their fields and c
   t.is(lines.length, 2)
 })
 
-/** Logs two events to a real winston logger that has `format` in this place, and returns its output. */
-async function winstonOutput(place: string, format: winston.Logform.Format): Promise<string> {
+test('a winston format can filter by eventName, and gets no field event, which ECS reserves', async (t) => {
   const stream = new PassThrough()
-  const transport = new winston.transports.Stream({ stream, ...(place === 'transport' && { format }) })
-  const logger = winston.createLogger({ transports: [transport], ...(place !== 'transport' && { format }) })
-  await new Promise(setImmediate)
-  const log = new Log(place === 'child' ? logger.child({}) : logger, { name: 'api', cluster: '' })
+  const onlyDeaths = winston.format((info) => info.eventName === 'memberDied' && info)
+  const format = winston.format.combine(onlyDeaths(), winston.format.json())
+  const logger = winston.createLogger({ format, transports: [new winston.transports.Stream({ stream })] })
+  const log = new Log(logger, { name: 'api', cluster: '' })
   for (const event of ['memberSuspected', 'memberDied']) log.write('warn', { member: 'b' }, event)
   logger.end(() => stream.end())
-  return text(stream)
-}
-
-/** The parsed lines of a JSON logger that has `step` in this place. */
-async function winstonLines(place: string, step: winston.Logform.TransformFunction) {
-  const format = winston.format.combine(winston.format(step)(), winston.format.json())
-  return (await winstonOutput(place, format))
-    .trim()
-    .split('\n')
-    .map((line) => JSON.parse(line))
-}
-
-for (const place of ['logger', 'child', 'transport']) {
-  test(`a filter of a winston ${place} reads the field event, which the JSON omits`, async (t) => {
-    t.deepEqual(await winstonLines(place, (info) => info.event === 'memberDied' && info), [
-      {
-        cluster: '',
-        self: 'api',
-        level: 'warn',
-        eventName: 'memberDied',
-        member: 'b',
-        message: 'memberDied member="b"',
-      },
-    ])
+  t.deepEqual(JSON.parse(await text(stream)), {
+    cluster: '',
+    self: 'api',
+    level: 'warn',
+    eventName: 'memberDied',
+    member: 'b',
+    message: 'memberDied member="b"',
   })
-
-  test(`prettyPrint and metadata of a winston ${place} have the field event, and no method`, async (t) => {
-    const pretty = await winstonOutput(place, winston.format.prettyPrint())
-    t.regex(pretty, /event: 'memberDied'/)
-    t.notRegex(pretty, /toJSON|Function/)
-    const nested = await winstonLines(place, (info) => winston.format.metadata().transform(info, {}))
-    t.like(nested[1], { event: undefined, metadata: { event: 'memberDied', toJSON: undefined } })
-  })
-
-  test(`a format of a winston ${place} can add a circular reference to the line`, async (t) => {
-    const lines = await winstonLines(place, (info) => Object.assign(info, { raw: info }))
-    t.like(lines[1], { event: undefined, raw: { event: 'memberDied', raw: '[Circular]', toJSON: undefined } })
-    const { combine, prettyPrint } = winston.format
-    const addSelf = winston.format((info) => Object.assign(info, { raw: info }))
-    t.true((await winstonOutput(place, combine(addSelf(), prettyPrint()))).includes('[Circular'))
-  })
-
-  test(`a format of a winston ${place} can set its own event, or clone the line`, async (t) => {
-    const mapped = await winstonLines(place, (info) => ({ ...info, event: { action: info.event } }))
-    t.deepEqual(mapped[1].event, { action: 'memberDied' })
-    const kept = await winstonLines(place, ({ toJSON: _, ...info }) => info)
-    t.is(kept[1].event, 'memberDied')
-    const cloned = await winstonLines(place, (info) => ({ ...info, ...structuredClone(info) }))
-    t.deepEqual(
-      cloned.map(({ eventName }) => eventName),
-      ['memberSuspected', 'memberDied'],
-    )
-  })
-}
-
-test('a winston format that prints each field as text writes one line, without source code', async (t) => {
-  const stream = new PassThrough()
-  const format = winston.format.printf((info) =>
-    Object.entries(info)
-      .map(([name, value]) => `${name}=${value}`)
-      .join(' '),
-  )
-  const logger = winston.createLogger({ format, transports: [new winston.transports.Stream({ stream })] })
-  new Log(logger, { name: 'api', cluster: '' }).write('warn', {}, 'rejoined')
-  logger.end(() => stream.end())
-  t.regex((await text(stream)).trim(), /^event=rejoined( \w+=\w*)+$/)
 })

@@ -111,18 +111,15 @@ async function shipBundles(t: ExecutionContext): Promise<string> {
 const outputOf = async (cwd: string, args: string[], env: NodeJS.ProcessEnv): Promise<string> =>
   (await exec(process.execPath, args, { cwd, env: { ...process.env, ...env } })).stdout
 
-for (const variable of ['HEARSAY_ADDON_PATH', 'NAPI_RS_NATIVE_LIBRARY_PATH']) {
-  test.serial(`a bundle without the package loads the binary in ${variable}`, async (t) => {
-    const cwd = await shipBundles(t)
-    const run = (file: string, path: string) => outputOf(cwd, [file], { [variable]: path })
-    t.is(await run('app.mjs', join(cwd, 'hearsay.node')), 'started\n')
-    t.is(await run('app.cjs', 'hearsay.node'), 'started\n')
-    t.regex(
-      await run('app.mjs', 'missing.node'),
-      new RegExp(`^ERR_HEARSAY_ADDON .*${variable}.*missing\\.node`),
-    )
-  })
-}
+test.serial('a bundle without the package loads the binary in HEARSAY_ADDON_PATH', async (t) => {
+  const cwd = await shipBundles(t)
+  const run = (file: string, path: string) => outputOf(cwd, [file], { HEARSAY_ADDON_PATH: path })
+  t.is(await run('app.mjs', join(cwd, 'hearsay.node')), 'started\n')
+  t.is(await run('app.cjs', 'hearsay.node'), 'started\n')
+  t.regex(await run('app.mjs', 'missing.node'), /^ERR_HEARSAY_ADDON .*HEARSAY_ADDON_PATH.*missing\.node/)
+  const shared = { NAPI_RS_NATIVE_LIBRARY_PATH: join(cwd, 'hearsay.node') }
+  t.regex(await outputOf(cwd, ['app.cjs'], shared), /^ERR_HEARSAY_ADDON .*set HEARSAY_ADDON_PATH/)
+})
 
 test.serial('the variable that a bundle advises leaves other addons of napi-rs alone', async (t) => {
   const cwd = await shipBundles(t)

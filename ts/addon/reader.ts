@@ -11,7 +11,7 @@ export interface PartitionHealed {
   keysSent: number
   /** Bytes sent and received to compare and repair the replicas. */
   bytes: number
-  /** Milliseconds from the first contact until the replicas were equal, at most 30,000. */
+  /** Milliseconds from the first contact until the missed writes had arrived, or had stopped arriving. */
   durationMs: number
 }
 

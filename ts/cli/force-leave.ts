@@ -9,8 +9,8 @@ async function fetchWarning(client: Client, path: string, name: string): Promise
   try {
     return (await client.request<{ warning: string | null }>(path)).warning
   } catch (error) {
-    // An early release has no preview, and a custom `authorize` may allow only the POST.
-    if (error instanceof ErrorResponse && [403, 405].includes(error.status))
+    // A custom `authorize` may allow only the POST.
+    if (error instanceof ErrorResponse && error.status === 403)
       return `could not check whether ${name} is a voter or has exited: ${FORCE_LEAVE_RISK}`
     throw error
   }

@@ -4,13 +4,7 @@ import { plain } from './plain.js'
 import { epochMs, setImmediate } from './timers.js'
 import { adaptWinston } from './winston.js'
 
-/**
- * A pino-compatible logger, or a winston logger. Levels without a method are not logged.
- *
- * A winston format that loops over all fields, such as logfmt, prints an empty `toJSON`. To omit it, use
- * `format.printf(({ toJSON, ...info }) => logfmt.stringify(info))`. `prettyPrint` lists the method only after
- * `metadata`.
- */
+/** A pino-compatible logger, or a winston logger. Levels without a method are not logged. */
 export interface Logger {
   /** Logs details, such as each member that joins or leaves. */
   debug?(fields: object, message: string): void
@@ -108,16 +102,10 @@ export class Log {
     }
   }
 
-  /**
-   * Adapts log fields to pino, which serializes an error only under `err` and reserves `name` for the
-   * logger's name. `error` and `name` stay available as non-enumerable properties, for custom loggers that
-   * read them.
-   */
+  /** Adapts log fields to pino, which serializes an error only under `err`. */
   #toPinoFields(fields: { error?: unknown }): object {
     const { error, ...others } = fields
-    const line = { ...this.#identity, ...others, ...('error' in fields ? { err: error } : {}) }
-    Object.defineProperty(line, 'name', { value: this.#identity.self })
-    return 'error' in fields ? Object.defineProperty(line, 'error', { value: error }) : line
+    return { ...this.#identity, ...others, ...('error' in fields ? { err: error } : {}) }
   }
 
   /** Prints a serious problem to stderr if there is no logger, because it would otherwise go unnoticed. */

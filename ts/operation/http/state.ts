@@ -120,8 +120,8 @@ export function setKey({ state, body, rest }: RouteCall): object {
 export const deleteKey = ({ state, rest }: RouteCall): object => ({ key: rest, deleted: state.delete(rest) })
 
 /**
- * Writes a key's default value, like `state.setDefault`. This is a separate route because older releases
- * would ignore an option of {@link setKey}, and overwrite the value.
+ * Writes a key's default value, like `state.setDefault`. This is a separate route, so that `authorize` can
+ * tell it from {@link setKey}, which overwrites.
  */
 export const setDefault = ({ state, body, rest }: RouteCall): object => ({
   key: rest,
