@@ -12,16 +12,11 @@ import { loadEsbuild } from './demo/build.mjs'
 const CLI = join(ROOT, '.cache', 'playground-cli.mjs')
 
 async function buildCli() {
-  const { build } = await loadEsbuild()
+  const { build, forNode } = await loadEsbuild()
   await build({
+    ...forNode,
     entryPoints: [join(ROOT, 'ts/cli/main.ts')],
     outfile: CLI,
-    bundle: true,
-    packages: 'external',
-    format: 'esm',
-    platform: 'node',
-    target: 'node20.19',
-    logLevel: 'error',
   })
   writeFileSync(join(ROOT, '.cache', 'playground.html'), await playgroundPage(build))
 }

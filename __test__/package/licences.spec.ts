@@ -88,18 +88,18 @@ test('every crate may be shipped', async (t) => {
   )
 })
 
-test('the binary comes with the licences of all crates in it', async (t) => {
+test('the package comes with the licences of all crates and npm packages in it', async (t) => {
   // @ts-expect-error: a script without types
   const { notices } = await import('../../scripts/release/notices.mjs')
   const committed = readFileSync(join(root, 'LICENSE-THIRD-PARTY'), 'utf8')
-  for (const crate of ['tokio', 'libloading', 'napi', 'windows-sys', 'dns-lookup'])
+  for (const crate of ['tokio', 'libloading', 'napi', 'windows-sys', 'dns-lookup', 'cross-spawn', 'isexe'])
     t.regex(committed, new RegExp(`^- ${crate} \\d`, 'm'))
   // What only helps to compile is in no binary.
   t.notRegex(committed, /^- (syn|napi-derive|hearsay-\w+) /m)
   t.true(committed === (await notices()), 'npm run release:notices writes it anew')
 })
 
-test('the SBOM has every crate in a binary once, with its licence, and says who needs it', async (t) => {
+test('the SBOM has every shipped crate and npm package once, with its licence, and says who needs it', async (t) => {
   // @ts-expect-error: a script without types
   const { sbom } = await import('../../scripts/release/notices.mjs')
   const { components, dependencies, metadata } = await sbom()
@@ -112,7 +112,7 @@ test('the SBOM has every crate in a binary once, with its licence, and says who 
       `${name} ${version} ${licenses[0]?.expression}`,
   )
   t.deepEqual(found.sort(), [...wanted].sort())
-  for (const { name, hashes } of components) t.regex(hashes[0].content, /^[0-9a-f]{64}$/, name)
+  for (const { name, hashes } of components) t.regex(hashes[0].content, /^([0-9a-f]{64}){1,2}$/, name)
   const needs = new Map<string, string[]>(
     dependencies.map(({ ref, dependsOn }: { ref: string; dependsOn: string[] }) => [ref, dependsOn]),
   )

@@ -6,6 +6,7 @@ import { appendFileSync, readdirSync, readFileSync, renameSync, rmSync, writeFil
 import { dirname, join, posix } from 'node:path'
 import { brotliCompressSync } from 'node:zlib'
 import { build, transform } from 'esbuild'
+import { BUNDLED } from './bundled.mjs'
 import { generate } from './generate.mjs'
 import { livePage, playgroundPage } from './pages.mjs'
 import { ROOT, run, tools } from './tools.mjs'
@@ -129,7 +130,11 @@ function bundle(options) {
     outdir: 'dist',
     bundle: true,
     // Users install the libraries that integrations are for.
-    packages: 'external',
+    external: [
+      manifest.name,
+      ...Object.keys(manifest.devDependencies),
+      ...Object.keys(manifest.peerDependenciesMeta),
+    ].filter((name) => !BUNDLED.includes(name)),
     splitting: true,
     // These names are for the parts that are loaded later.
     chunkNames: '[name]-[hash]',

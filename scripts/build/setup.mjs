@@ -181,6 +181,7 @@ function compile() {
         'crates/runtime/src/metrics.rs',
         'crates/addon/src/events.rs',
         'tsconfig.json',
+        'scripts/build/bundled.mjs',
         'scripts/build/compile.mjs',
         'scripts/build/pages.mjs',
         'native/hearsay.d.cts',

@@ -1,9 +1,11 @@
-// `npm run release:notices` writes LICENSE-THIRD-PARTY: the licences of all crates that are compiled into the binaries. It comes with each binary.
+// `npm run release:notices` writes LICENSE-THIRD-PARTY: the licences of all crates that are compiled into the binaries, and of the npm
+// packages that are bundled into `dist`. It comes with the library and with each binary.
 //
 //   node scripts/release/notices.mjs --sbom FILE     writes an SBOM of them in place of that (CycloneDX, JSON)
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
+import { BUNDLED, bundledPackages } from '../build/bundled.mjs'
 import { isMain, must, ROOT, tools } from '../build/tools.mjs'
 import { TARGETS } from './binaries/targets.mjs'
 
@@ -39,7 +41,15 @@ async function compiledIn() {
   return { crates, direct: needs(own) }
 }
 
-/** The licence texts of a crate. Of several licences to choose from, the first in this order applies. */
+/** The npm packages that are bundled into `dist`, with the fields of a crate. */
+const bundledIn = () =>
+  [...bundledPackages()].map(([name, locked]) => ({
+    ...locked,
+    name,
+    manifest_path: join(ROOT, 'node_modules', name, 'package.json'),
+  }))
+
+/** The licence texts of a crate or npm package. Of several licences to choose from, the first in this order applies. */
 function textsOf({ name, license, manifest_path }) {
   const folder = dirname(manifest_path)
   const files = readdirSync(folder).filter((file) => /^(un)?licen[cs]e|^copying/i.test(file))
@@ -63,17 +73,18 @@ export async function notices() {
   const { crates } = await compiledIn()
   /** @type {Map<string, string[]>} */
   const users = new Map()
-  for (const crate of crates)
+  for (const crate of [...crates, ...bundledIn()])
     for (const text of textsOf(crate)) {
       const line = `- ${crate.name} ${crate.version} (${crate.license})`
       users.set(text, [...(users.get(text) ?? []), line])
     }
   const parts = [...users].map(([text, lines]) => `\n${'='.repeat(80)}\n${lines.join('\n')}\n\n${text}\n`)
   return `The binaries of hearsay contain the standard library of Rust, which is licensed under MIT or Apache-2.0, and these crates.
+Its JavaScript contains these npm packages: ${[...bundledPackages().keys()].join(', ')}.
 ${parts.join('')}`
 }
 
-/** An SBOM of what is compiled into the binaries. */
+/** An SBOM of what is compiled into the binaries or bundled into `dist`. */
 export async function sbom() {
   const { crates, direct } = await compiledIn()
   const { name, version, license } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
@@ -95,6 +106,21 @@ export async function sbom() {
     licenses: licenses(crate.license),
     purl: purl(crate),
   }))
+  const bundled = bundledPackages()
+  const npmPurl = (name) => `pkg:npm/${name.replace('@', '%40')}@${bundled.get(name)?.version}`
+  for (const [name, { version, license, integrity }] of bundled) {
+    const content = Buffer.from(integrity.replace('sha512-', ''), 'base64').toString('hex')
+    const [ref, hashes] = [npmPurl(name), [{ alg: 'SHA-512', content }]]
+    components.push({
+      type: 'library',
+      'bom-ref': ref,
+      name,
+      version,
+      hashes,
+      licenses: licenses(license),
+      purl: ref,
+    })
+  }
   const component = {
     type: 'library',
     'bom-ref': own,
@@ -104,7 +130,11 @@ export async function sbom() {
     purl: own,
   }
   const dependencies = [
-    { ref: own, dependsOn: direct.map(purl) },
+    { ref: own, dependsOn: [...direct.map(purl), ...BUNDLED.map(npmPurl)] },
+    ...[...bundled].map(([name, { dependencies = {} }]) => ({
+      ref: npmPurl(name),
+      dependsOn: Object.keys(dependencies).map(npmPurl),
+    })),
     ...crates.map((crate) => ({ ref: purl(crate), dependsOn: crate.needs.map(purl) })),
   ]
   return {

@@ -1,4 +1,5 @@
 import { inspect } from 'node:util'
+import { distance as levenshtein } from 'fastest-levenshtein'
 import { HearsayError, messageOf } from './errors.js'
 
 // Validators for single values. The validators for options and arguments are composed from these.
@@ -146,19 +147,7 @@ export const callable: Check<(...args: never[]) => unknown> = only(
 )
 
 /** The case-insensitive Levenshtein distance of two words. */
-export function distance(a: string, b: string): number {
-  const [x, y] = [a.toLowerCase(), b.toLowerCase()]
-  let row = Array.from({ length: y.length + 1 }, (_, i) => i)
-  for (let i = 1; i <= x.length; i++) {
-    const next = [i]
-    for (let j = 1; j <= y.length; j++) {
-      const swap = (row[j - 1] ?? 0) + (x[i - 1] === y[j - 1] ? 0 : 1)
-      next.push(Math.min(swap, (row[j] ?? 0) + 1, (next[j - 1] ?? 0) + 1))
-    }
-    row = next
-  }
-  return row[y.length] ?? 0
-}
+export const distance = (a: string, b: string): number => levenshtein(a.toLowerCase(), b.toLowerCase())
 
 /** The known name that is most similar to the given one. */
 export function closestName(name: string, known: readonly string[]): string {
