@@ -1,3 +1,5 @@
+import type { RequestOptions as HttpOptions, IncomingMessage } from 'node:http'
+import { text as readText } from 'node:stream/consumers'
 import { attempt, messageOf } from '../common/errors.js'
 import { CommandFailed, UsageError } from './args.js'
 
@@ -11,6 +13,8 @@ export interface StreamedEvent {
 export interface RequestOptions {
   readonly method?: 'GET' | 'POST' | 'PUT' | 'DELETE'
   readonly body?: unknown
+  /** A body that is already JSON text, instead of `body`. */
+  readonly json?: string
   readonly query?: readonly (readonly [string, string])[]
   readonly signal?: AbortSignal
 }
@@ -61,6 +65,28 @@ function watchSilence(
   return { heard, end: () => clearInterval(timer) }
 }
 
+/**
+ * Sends one request on its own connection, and resolves when the response headers arrive. `fetch` would add
+ * tens of milliseconds to each command, and its WebAssembly parser fails under a limit on virtual memory.
+ */
+async function send(url: URL, options: HttpOptions, body?: string): Promise<IncomingMessage> {
+  const { request } = await (url.protocol === 'https:' ? import('node:https') : import('node:http'))
+  const headers = {
+    ...options.headers,
+    // After its event loop was blocked, a member may close an idle connection on which the next request has
+    // already arrived.
+    connection: 'close',
+    ...(body === undefined
+      ? {}
+      : { 'content-type': 'application/json', 'content-length': Buffer.byteLength(body) }),
+  }
+  return new Promise((resolve, reject) => {
+    request(url, { ...options, headers }, resolve)
+      .on('error', reject)
+      .end(body)
+  })
+}
+
 /** The HTTP client for a running member. */
 export class Client {
   readonly #base: URL
@@ -100,66 +126,51 @@ export class Client {
    * when the member stops answering health probes. An open connection proves nothing, because the operating
    * system accepts connections even for a paused or blocked process.
    */
-  async #fetch(
-    path: string,
-    options: RequestOptions,
-    silent: AbortController,
-    headers: Record<string, string> = {},
-  ): Promise<Response> {
-    // Validate the token here, because the error of `fetch` for an invalid header would print it.
+  async #send(path: string, options: RequestOptions, silent: AbortController): Promise<IncomingMessage> {
     if (/[^\x20-\x7e]/.test(this.#token ?? ''))
       throw new UsageError('HEARSAY_TOKEN and HEARSAY_READ_TOKEN must be one line of ASCII')
     const url = new URL(path, this.#base)
     for (const [name, value] of options.query ?? []) url.searchParams.append(name, value)
-    const body = options.body === undefined ? null : attempt(() => JSON.stringify(options.body))
-    if (body === undefined) throw new CommandFailed('the value is nested too deeply')
-    let response: Response
+    const body = options.body === undefined ? options.json : attempt(() => JSON.stringify(options.body))
+    if (body === undefined && options.body !== undefined)
+      throw new CommandFailed('the value is nested too deeply')
+    let response: IncomingMessage
     const signal = options.signal ?? this.#signal()
     const answered = new AbortController()
     const watch = watchSilence(REQUEST_SILENCE_LIMIT, silent, (heard) => {
-      // Leave no idle connection that the next request would reuse.
-      const probe = { signal: answered.signal, headers: { connection: 'close' } }
-      fetch(new URL('healthz', this.#base), probe).then(heard, () => {})
+      send(new URL('healthz', this.#base), { signal: answered.signal }).then(heard, () => {})
     })
     try {
-      response = await fetch(url, {
-        method: options.method ?? 'GET',
-        headers: {
-          ...headers,
-          ...(this.#token === undefined ? {} : { authorization: `Bearer ${this.#token}` }),
-          ...(options.body === undefined ? {} : { 'content-type': 'application/json' }),
-        },
-        body,
-        signal: AbortSignal.any([signal, silent.signal]),
-      })
+      const headers = this.#token === undefined ? {} : { authorization: `Bearer ${this.#token}` }
+      const either = AbortSignal.any([signal, silent.signal])
+      response = await send(url, { method: options.method ?? 'GET', headers, signal: either }, body)
     } catch (error) {
       if (signal.aborted) throw error
       if (silent.signal.aborted) throw this.#unresponsiveError(options.method)
-      const cause = error instanceof Error ? (error.cause as { code?: string } | undefined) : undefined
       throw new Error(
-        `no member answers at ${this.#base.href} (${cause?.code ?? messageOf(error)}); start one with 'hearsay agent' or cluster.listen(), or set its address with --http`,
+        `no member answers at ${this.#base.href} (${(error as NodeJS.ErrnoException).code ?? messageOf(error)}); start one with 'hearsay agent' or cluster.listen(), or set its address with --http`,
       )
     } finally {
       watch.end()
       answered.abort()
     }
-    if (response.ok) return response
-    const text = await response.text()
+    const { statusCode: status = 0 } = response
+    if (status >= 200 && status < 300) return response
+    const text = await readText(response)
     let error: { code?: string; message?: string } | undefined
     try {
       error = (JSON.parse(text) as { error?: { code?: string; message?: string } }).error
     } catch {
       // The response is not from a member, but from a proxy or another server.
     }
-    const message =
-      error?.message ?? `${this.#base.href} answered ${response.status}; is it a hearsay member?`
+    const message = error?.message ?? `${this.#base.href} answered ${status}; is it a hearsay member?`
     const hint =
-      response.status === 401
+      status === 401
         ? ' (set HEARSAY_TOKEN)'
         : message === 'no such path'
           ? `: /${path.split('?')[0]}; the member runs an older release, or the path in --http is wrong`
           : ''
-    throw new ErrorResponse(response.status, error?.code ?? `HTTP_${response.status}`, message + hint)
+    throw new ErrorResponse(status, error?.code ?? `HTTP_${status}`, message + hint)
   }
 
   /**
@@ -167,11 +178,7 @@ export class Client {
    * explains why there was no response.
    */
   async request<T>(path: string, options: RequestOptions = {}): Promise<T> {
-    // Disable keep-alive: after its event loop was blocked, a member may close an idle connection on which
-    // the next request has already arrived. Streams must keep it enabled, because `fetch` would otherwise
-    // mistake a broken connection for the end of the response.
-    const response = await this.#fetch(path, options, new AbortController(), { connection: 'close' })
-    return (await response.json()) as T
+    return JSON.parse(await readText(this.download(path, options))) as T
   }
 
   /** Yields the server-sent events of a response as they arrive. Finishes when the member leaves. */
@@ -182,16 +189,16 @@ export class Client {
   /** Returns the bytes of a response as they arrive. */
   async *download(path: string, options: RequestOptions): AsyncGenerator<Uint8Array, void, undefined> {
     const silent = new AbortController()
-    const { body } = await this.#fetch(path, options, silent)
+    const body = await this.#send(path, options, silent)
     const watch = watchSilence(STREAM_SILENCE_LIMIT, silent)
     try {
-      for await (const chunk of body ?? []) {
+      for await (const chunk of body) {
         watch.heard()
         yield chunk
       }
     } catch (error) {
       if (silent.signal.aborted) throw this.#unresponsiveError()
-      if (!(error instanceof TypeError)) throw error
+      if ((options.signal ?? this.#signal()).aborted) throw error
       // The connection broke. Either the member exited, or it disconnected this client for reading too
       // slowly.
       const why = 'its process exited, or the output of this command was read too slowly'
