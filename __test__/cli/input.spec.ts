@@ -80,7 +80,7 @@ test('join reports an unreachable seed on every attempt', async (t) => {
 test('stdin that is not valid text is rejected', async (t) => {
   await using a = await Cluster.start()
   const { url } = await a.listen({ port: 0 })
-  const set = start(['kv', 'set', 'a', '-'], { HEARSAY_HTTP: url }, Buffer.from([0xff, 0xfe]))
+  const set = start(['kv', 'set', 'a', '-'], { HEARSAY_HTTP: url }, Buffer.from([0xc3, 0x28]))
   const { code, stderr } = await set.ended
   t.is(code, 2)
   t.regex(stderr, /stdin is neither UTF-8 nor UTF-16/)
@@ -135,23 +135,19 @@ test('files with a byte order mark or in UTF-16 are read', async (t) => {
   t.throws(() => readKeys(join(directory, 'none')), { message: /the keys file cannot be read: ENOENT.*none/ })
 })
 
-test('a syntax error in --config names its line, and explains single backslashes', (t) => {
+test('a syntax error in --config names the usual causes, and does not quote the file', (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-text-'))
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const file = join(directory, 'file')
   for (const [text, message] of [
-    ['{\r\n"name": "a",\r\n}', /JSON in line 3; .*trailing commas/],
-    [
-      '{\n"name": "a",\n"keys": [SECRET],\n"cluster": "b"\n}',
-      /^(?!.*SECRET).*JSON in line 3; .*double quotes/,
-    ],
-    ['{\n"seeds": [\n\n', /JSON in line 2;/],
-    ['{\n"storage": { "path": "C:\\data" }\n}', /JSON in line 2; write each backslash twice/],
+    ['{\r\n"name": "a",\r\n}', /not valid JSON.*trailing commas/],
+    ['{ "keys": [SECRET] }', /^(?!.*SECRET).*not valid JSON.*double quotes/],
+    ['{ "storage": { "path": "C:\\data" } }', /not valid JSON.*write each backslash twice/],
     ['{ "storage": { "path": "C:\\temp" } }', /control character; write each backslash twice/],
-    ['{ "storage": { "path": "C:\\\\data" }, }', /trailing commas/],
+    [Buffer.from('{}', 'utf16le'), /save it as UTF-8/],
   ] as const) {
     writeFileSync(file, text)
-    t.throws(() => readConfigFile(file), { message }, text)
+    t.throws(() => readConfigFile(file), { message }, String(text))
   }
 })
 

@@ -1,8 +1,8 @@
 import test from 'ava'
-import { readRecords } from '../../ts/cli/records.js'
+import { readArray, readRecords } from '../../ts/cli/records.js'
 
 const objects = [
-  { key: 'größe 😀', value: { text: '}"\\{ // #', list: [1, {}] } },
+  { key: 'größe 😀\u2028\u2029\u0085', value: { text: '}"\\{ // #', list: [1, {}] } },
   { key: 'b', value: null },
 ]
 const lines = objects.map((object) => JSON.stringify(object))
@@ -12,6 +12,8 @@ async function read(content: string | Buffer, chunkBytes: number): Promise<unkno
   const chunks = Array.from({ length: Math.ceil(bytes.length / chunkBytes) }, (_, i) =>
     bytes.subarray(i * chunkBytes, (i + 1) * chunkBytes),
   )
+  const array = await readArray(chunks)
+  if (array !== undefined) return array.elements
   const found: unknown[] = []
   for await (const { fields } of readRecords(chunks)) found.push(fields)
   return found
@@ -23,33 +25,31 @@ test('records are read in common encodings and layouts, at any chunk size', asyn
     lines.join('\n'),
     lines.join('\r'),
     `\ufeff${lines.join('\r\n\r\n')}\r\n  \r\n`,
-    `# flags\n${lines.join(' // first\n')}\n// end`,
-    `\`\`\`json\n${lines.join(',\n')}\n\`\`\`\n`,
+    lines.map((line) => `\ufeff${line}\n`).join(''),
     JSON.stringify(objects),
+    Buffer.from(`\ufeff\r\n${JSON.stringify(objects, null, 4)}\r\n`, 'utf16le'),
     JSON.stringify(objects, null, 2),
-    objects.map((object) => JSON.stringify(object, null, '\t')).join('\n'),
     utf16(),
     utf16().swap16(),
-    utf16().subarray(2),
   ])
     for (const chunkBytes of [1, 7, 1_000]) t.deepEqual(await read(content, chunkBytes), objects)
   for (const content of ['', '\n', '[]']) t.deepEqual(await read(content, 1), [])
 })
 
-test('a parse error names its line', async (t) => {
+test('an error names the line or the encoding, and does not quote the file', async (t) => {
   const start = `${lines[0]}\r\n\r\n`
+  const notLines = 'line 3: expected one whole JSON object on each line (JSON Lines), without comments'
   for (const [content, message] of [
-    [`${start}{"key":"a",}`, /^line 3: the object is not valid JSON/],
-    [`${start}{"key":"a\n${lines[1]}`, /^line 3: a string has no closing quote/],
-    [`${start}{"key":"a"\n${lines[1]}\n`, /^line 3: the object has no closing brace/],
-    [`${start}[${lines[1]},`, /^line 3: the array has no closing bracket/],
-    [`${start}key\x1b,value`, /^line 3: expected a JSON object, got: key\\u001b,value$/],
-    [
-      Buffer.concat([Buffer.from(start), Buffer.from('{"key":"größe"}', 'latin1')]),
-      /^line 3: .* not valid UTF-8/,
-    ],
+    [`${start}{"key":"a",}`, notLines],
+    [`${start}{"key":"a"\n${lines[1]}\n`, notLines],
+    [`${start}${JSON.stringify(objects[1], null, 2)}`, notLines],
+    [`${start}# flags\n${lines[1]}`, notLines],
+    [`${start}[${lines[1]}]`, notLines],
+    [`[${lines[1]},`, /begins an array, but is not valid JSON/],
+    [Buffer.from('{"key":"größe"}', 'latin1'), /save it as UTF-8/],
+    [Buffer.from(start, 'utf16le'), /save it as UTF-8/],
     [Buffer.from('1f8b0800', 'hex'), /compressed/],
-    [Buffer.from('fffe00007b000000', 'hex'), /UTF-32/],
+    [Buffer.from('fffe00007b000000', 'hex'), /save it as UTF-8/],
   ] as const)
     for (const chunkBytes of [1, 1_000]) await t.throwsAsync(read(content, chunkBytes), { message })
 })

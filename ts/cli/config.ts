@@ -1,9 +1,10 @@
 import { attempt } from '../common/errors.js'
 import { plain } from '../common/plain.js'
+import { isRecord } from '../common/shapes.js'
 import type { ClusterOptions } from '../options/options.js'
 import { type Args, namesWithSeveralValues, UsageError } from './args.js'
 import type { OptionSpec } from './command.js'
-import { isGroup, type Options, readConfigFile } from './config-file.js'
+import { type Options, readConfigFile } from './config-file.js'
 import { warn } from './input.js'
 
 /** The flags with which a command takes any option of `Cluster.start`. */
@@ -38,8 +39,8 @@ function resolveTypeConflict(name: string, before: unknown, group: Options): unk
 
 /** Combines two values of one option. Groups are merged, and any other new value replaces the earlier one. */
 function mergeValues(name: string, before: unknown, value: unknown): unknown {
-  if (!isGroup(value) || isUnset(before)) return value
-  return isGroup(before) ? mergeOptions(before, value) : resolveTypeConflict(name, before, value)
+  if (!isRecord(value) || isUnset(before)) return value
+  return isRecord(before) ? mergeOptions(before, value) : resolveTypeConflict(name, before, value)
 }
 
 /** Merges groups of options field by field. Fields of `over` win, unless they are undefined. */

@@ -39,7 +39,8 @@ function containsWrappedJson(text: string): boolean {
 /** Reads stdin without its final newline. Rejects invalid text, which would be corrupted when stored. */
 export function readStdin(): string {
   const text = readExactText(0)
-  if (text === undefined)
+  // UTF-32 begins with the byte order mark of UTF-16 and a NUL character.
+  if (text === undefined || text.startsWith('\0'))
     throw new UsageError(
       'stdin is neither UTF-8 nor UTF-16 with a byte order mark: encode binary data as base64',
     )

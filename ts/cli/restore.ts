@@ -14,7 +14,7 @@ import { warn } from './input.js'
 import { formatKeyCount } from './progress.js'
 import { RestoreReport } from './restore-report.js'
 import { SELECTION_OPTIONS, Selection } from './restore-selection.js'
-import { sendInBatches } from './upload.js'
+import { postBatch, sendInBatches } from './upload.js'
 
 const PATH = 'v1/restore'
 const OVERWRITE_REMEDY = 'Pass --overwrite to replace the keys that are also in the backup.'
@@ -89,9 +89,8 @@ class Restore {
     this.#warn(`${reason}. ${OVERWRITE_REMEDY}`)
   }
 
-  #request(batch: readonly RestoreUnit[], flags: object): Promise<RestoreAnswer> {
-    const body = { entries: batch.map(({ entry }) => entry), ...flags }
-    return this.#context.client.request(PATH, { method: 'POST', body })
+  #request(entries: readonly string[], flags: Readonly<Record<string, boolean>>): Promise<RestoreAnswer> {
+    return postBatch(this.#context, PATH, entries, flags)
   }
 
   async *#selectedUnits(): AsyncGenerator<RestoreUnit> {
@@ -107,8 +106,8 @@ class Restore {
     const report = new RestoreReport()
     // Track the peak, because a value can grow before a later one shrinks.
     const usage = LIMITS.map(([unit, limit]) => ({ unit, limit, growth: 0, peak: 0, fullAtLine: 0 }))
-    await sendInBatches(this.#context, this.#selectedUnits(), undefined, async (batch) => {
-      for (const [unit, result] of withResults(batch, await this.#request(batch, { dryRun: true }))) {
+    await sendInBatches(this.#context, this.#selectedUnits(), undefined, async ({ uploads, json }) => {
+      for (const [unit, result] of withResults(uploads, await this.#request(json, { dryRun: true }))) {
         report.add(unit, result)
         for (const used of usage) {
           used.growth += result[used.unit]
@@ -116,7 +115,7 @@ class Restore {
           if (used.peak > free[used.unit]) used.fullAtLine ||= unit.line
         }
       }
-      return batch.length
+      return uploads.length
     })
     const excesses = usage
       .filter(({ fullAtLine }) => fullAtLine > 0)
@@ -136,11 +135,11 @@ class Restore {
     const unconfirmed: string[] = []
     const { created, changed, unchanged } = planned.totals
     const writing = { verb: 'restored', total: created + changed + unchanged }
-    await sendInBatches(this.#context, this.#selectedUnits(), writing, async (batch) => {
+    await sendInBatches(this.#context, this.#selectedUnits(), writing, async ({ uploads, json }) => {
       // After a timeout, write the rest without waiting: one faulty member must not leave the others half restored.
-      const answer = await this.#request(batch, { replicate: unconfirmed.length === 0 })
+      const answer = await this.#request(json, { replicate: unconfirmed.length === 0 })
       unconfirmed.push(...answer.unconfirmed)
-      for (const [unit, result] of withResults(batch, answer)) report.add(unit, result)
+      for (const [unit, result] of withResults(uploads, answer)) report.add(unit, result)
       return answer.written
     })
     const flushed = await this.#request([], { flush: true })

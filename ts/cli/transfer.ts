@@ -1,16 +1,17 @@
 // `kv export` and `kv import`, which move keys as JSON lines.
-import { attempt } from '../common/errors.js'
+import { attempt, messageOf } from '../common/errors.js'
 import { plain, plainJson } from '../common/plain.js'
+import { isRecord } from '../common/shapes.js'
 import { BACKUP_FORMAT } from '../operation/http/backup-format.js'
 import { findInexactNumber } from '../operation/http/numbers.js'
 import { CommandFailed, didYouMean } from './args.js'
 import type { Command } from './command.js'
-import { withInputFile, withOutputFile } from './data-file.js'
+import { type InputFile, withInputFile, withOutputFile } from './data-file.js'
 import { type Entry, fetchEntryPages, NAMESPACE_OPTION, statePath } from './listing.js'
 import { formatKeyCount, withProgress } from './progress.js'
-import { type JsonRecord, lineError, readRecords } from './records.js'
+import { readArray, readRecords } from './records.js'
 import { show } from './text.js'
-import { DRY_RUN_OPTION, type UploadEntry, upload } from './upload.js'
+import { DRY_RUN_OPTION, describePlace, type Place, type UploadEntry, upload } from './upload.js'
 
 function formatExportLine({ ttlMs, inexact, error, ...entry }: Entry, now: number): string {
   if (inexact || error) {
@@ -77,30 +78,64 @@ function parseIsoTime(text: unknown): number {
   return exists ? Date.parse(String(text)) : Number.NaN
 }
 
-/** Validates one line of an import file, and converts its expiry time to the TTL that the HTTP API takes. */
-function parseImportRecord({ line, text, fields }: JsonRecord): UploadEntry {
-  if (fields.format === BACKUP_FORMAT) throw lineError(line, 'this file is a backup: use hearsay restore')
-  if (attempt(() => JSON.stringify(fields)) === undefined)
-    throw lineError(line, 'the value is nested too deeply')
+/** Throws if valid JSON has a number that parsing has changed. */
+function rejectInexactNumber(json: string): void {
+  const inexact = findInexactNumber(json)?.slice(0, 64)
+  if (inexact !== undefined)
+    throw new Error(`the number ${inexact} would be stored as ${Number(inexact)}: write it as a string`)
+}
+
+/**
+ * Validates one object of an import file, and converts its expiry time to the TTL that the HTTP API takes.
+ * Returns undefined if it has expired.
+ */
+function parseImportEntry(fields: unknown): object | undefined {
+  if (!isRecord(fields)) throw new Error('expected a JSON object')
+  if (fields.format === BACKUP_FORMAT) throw new Error('this file is a backup: use hearsay restore')
   const unknown = Object.keys(fields).find((name) => !IMPORT_FIELDS.includes(name))
   if (unknown !== undefined) {
     const hint = didYouMean(unknown.slice(0, 64), IMPORT_FIELDS) || `; known: ${IMPORT_FIELDS.join(', ')}`
-    throw lineError(line, `unknown field '${plain(unknown.slice(0, 64))}'${hint}`)
+    throw new Error(`unknown field '${plain(unknown.slice(0, 64))}'${hint}`)
   }
-  const { expiresAt = null, ttlMs = null, ...entry } = fields
-  if (typeof entry.key !== 'string' || 'value' in entry === 'base64' in entry)
-    throw lineError(line, 'the object must have a string in "key", and either "value" or "base64"')
-  const inexact = findInexactNumber(text)?.slice(0, 64)
-  if (inexact !== undefined)
-    throw lineError(line, `the number ${inexact} would be stored as ${Number(inexact)}: write it as a string`)
-  if (expiresAt === null) return { line, entry: ttlMs === null ? entry : { ...entry, ttlMs } }
-  if (ttlMs !== null) throw lineError(line, 'expiresAt and ttlMs cannot be given together')
+  const { key, value, base64, expiresAt = null, ttlMs = null } = fields
+  if (typeof key !== 'string' || (value === undefined) === (base64 === undefined))
+    throw new Error('the object must have a string in "key", and either "value" or "base64"')
+  if (expiresAt === null) return { key, value, base64, ttlMs: ttlMs ?? undefined }
+  if (ttlMs !== null) throw new Error('expiresAt and ttlMs cannot be given together')
   const remainingMs = parseIsoTime(expiresAt) - Date.now()
   if (Number.isNaN(remainingMs)) {
     const must = 'expiresAt must be a time with a zone, such as "2030-01-31T12:00:00Z"'
-    throw lineError(line, `${must}, got ${show(expiresAt).slice(0, 64)}`)
+    throw new Error(`${must}, got ${show(expiresAt).slice(0, 64)}`)
   }
-  return { line, entry: remainingMs > 0 ? { ...entry, ttlMs: remainingMs } : undefined }
+  return remainingMs > 0 ? { key, value, base64, ttlMs: remainingMs } : undefined
+}
+
+/** Runs `step`, and prefixes any error with a place in the file. */
+function at<T>(place: Place | undefined, step: () => T): T {
+  try {
+    return step()
+  } catch (error) {
+    throw new CommandFailed(
+      `${place === undefined ? 'the array' : describePlace(place)}: ${messageOf(error)}`,
+    )
+  }
+}
+
+async function* entriesOfLines(source: InputFile): AsyncGenerator<UploadEntry> {
+  for await (const record of readRecords(source())) {
+    const entry = at(record, () => {
+      rejectInexactNumber(record.text)
+      return parseImportEntry(record.fields)
+    })
+    yield { line: record.line, entry }
+  }
+}
+
+async function* entriesOfArray(elements: readonly unknown[]): AsyncGenerator<UploadEntry> {
+  for (const [index, element] of elements.entries()) {
+    const place = { element: index + 1 }
+    yield { ...place, entry: at(place, () => parseImportEntry(element)) }
+  }
 }
 
 const importKeys: Command = {
@@ -108,18 +143,18 @@ const importKeys: Command = {
   usage: 'FILE',
   summary: 'validates a file of JSON lines, then writes its keys',
   details: [
-    'Each line is {"key":"a","value":1}, optionally with "expiresAt" (ISO 8601) or "ttlMs" (milliseconds). - reads stdin.',
+    'Each line is {"key":"a","value":1}, optionally with "expiresAt" (ISO 8601) or "ttlMs" (milliseconds). A JSON array of such objects also works. - reads stdin.',
     'Existing keys are overwritten, and expired lines are skipped.',
   ].join('\n'),
   options: { ...DRY_RUN_OPTION, ...NAMESPACE_OPTION },
   arguments: [1, 1],
   async run(context) {
     const path = statePath(context.args, 'import')
-    await withInputFile(context.words[0] ?? '', (source) =>
-      upload(context, path, async function* () {
-        for await (const record of readRecords(source())) yield parseImportRecord(record)
-      }),
-    )
+    await withInputFile(context.words[0] ?? '', async (source) => {
+      const array = await readArray(source())
+      if (array !== undefined) at(undefined, () => rejectInexactNumber(array.text))
+      await upload(context, path, () => (array ? entriesOfArray(array.elements) : entriesOfLines(source)))
+    })
   },
 }
 

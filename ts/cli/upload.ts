@@ -1,6 +1,6 @@
 // Sends the entries of a file to a member in two passes: the first validates all of them, and the second
 // writes them.
-import { messageOf } from '../common/errors.js'
+import { attempt, messageOf } from '../common/errors.js'
 import { CommandFailed } from './args.js'
 import { ErrorResponse } from './client.js'
 import type { Context } from './command.js'
@@ -18,11 +18,31 @@ const BATCH_BYTES_MAX = 60_000
 /** The `--dry-run` option of `kv import`. */
 export const DRY_RUN_OPTION = { 'dry-run': { help: 'validate the file, and write nothing' } } as const
 
-/** An entry in the format of the HTTP API, and its line in the file. */
-export interface UploadEntry {
-  readonly line: number
-  /** Undefined if the entry has expired. */
-  readonly entry: object | undefined
+/** Where an entry is in its file: on a line, or in a JSON array. Both count from 1. */
+export type Place = { readonly line: number } | { readonly element: number }
+
+export const describePlace = (place: Place): string =>
+  'line' in place ? `line ${place.line}` : `element ${place.element}`
+
+/** An entry in the format of the HTTP API, and its place in the file. `entry` is undefined if it has expired. */
+export type UploadEntry = Place & { readonly entry: object | undefined }
+
+/** The entries of one request. */
+export interface Batch<T> {
+  readonly uploads: T[]
+  /** The JSON of each entry, which is needed both for the size of the batch and for its request. */
+  readonly json: string[]
+}
+
+/** Posts a batch, with more fields in its body. */
+export function postBatch<T>(
+  { client }: Context,
+  path: string,
+  entries: readonly string[],
+  fields: Readonly<Record<string, boolean>>,
+): Promise<T> {
+  const json = `${JSON.stringify({ ...fields, entries: [] }).slice(0, -2)}${entries.join()}]}`
+  return client.request(path, { method: 'POST', json })
 }
 
 interface UploadCounts {
@@ -30,15 +50,19 @@ interface UploadCounts {
   expired: number
 }
 
-async function* groupIntoBatches<T extends UploadEntry>(uploads: AsyncIterable<T>): AsyncGenerator<T[]> {
-  let [batch, bytes]: [T[], number] = [[], 0]
+async function* groupIntoBatches<T extends UploadEntry>(uploads: AsyncIterable<T>): AsyncGenerator<Batch<T>> {
+  let [batch, bytes]: [Batch<T>, number] = [{ uploads: [], json: [] }, 0]
   for await (const upload of uploads) {
-    const size = Buffer.byteLength(JSON.stringify(upload.entry))
-    if (batch.length === BATCH_ENTRIES_MAX || (batch.length > 0 && bytes + size > BATCH_BYTES_MAX)) {
+    const json = attempt(() => JSON.stringify(upload.entry))
+    if (json === undefined)
+      throw new CommandFailed(`${describePlace(upload)}: the value is nested too deeply`)
+    const [count, size] = [batch.json.length, Buffer.byteLength(json)]
+    if (count === BATCH_ENTRIES_MAX || (count > 0 && bytes + size > BATCH_BYTES_MAX)) {
       yield batch
-      ;[batch, bytes] = [[], 0]
+      ;[batch, bytes] = [{ uploads: [], json: [] }, 0]
     }
-    batch.push(upload)
+    batch.uploads.push(upload)
+    batch.json.push(json)
     bytes += size
   }
   // Send even an empty batch, so that a wrong address or token never looks like a success.
@@ -51,16 +75,16 @@ interface WritingPass {
   readonly total: number
 }
 
-/** Finds the line of the file that a member's error is about. */
+/** Finds the place in the file that a member's error is about. */
 function locateError(
   error: unknown,
   batch: readonly UploadEntry[],
-): { line: number | undefined; reason: string } {
+): { place: Place | undefined; reason: string } {
   const [, index, reason = messageOf(error)] = /^entries\[(\d+)\]: (.*)$/s.exec(messageOf(error)) ?? []
   // A member rejects an oversized body before it reads the entries. Such an entry is alone in its batch.
   const isOversized =
     error instanceof ErrorResponse && (error.code === 'ERR_HEARSAY_VALUE' || error.status === 413)
-  return { line: batch[isOversized && batch.length === 1 ? 0 : Number(index)]?.line, reason }
+  return { place: batch[isOversized && batch.length === 1 ? 0 : Number(index)], reason }
 }
 
 /**
@@ -71,10 +95,10 @@ export function sendInBatches<T extends UploadEntry>(
   { json }: Context,
   uploads: AsyncIterable<T>,
   writing: WritingPass | undefined,
-  send: (batch: readonly T[]) => Promise<number>,
+  send: (batch: Batch<T>) => Promise<number>,
 ): Promise<number> {
   return withProgress(json, async (progress) => {
-    let [batch, done]: [T[], number] = [[], 0]
+    let [batch, done]: [Batch<T>, number] = [{ uploads: [], json: [] }, 0]
     try {
       for await (batch of groupIntoBatches(uploads)) {
         done += await send(batch)
@@ -86,10 +110,12 @@ export function sendInBatches<T extends UploadEntry>(
       }
       return done
     } catch (error) {
-      const { line, reason } = locateError(error, batch)
-      const cause = line === undefined ? messageOf(error) : `line ${line}: ${reason}`
+      const { place, reason } = locateError(error, batch.uploads)
+      const cause = place === undefined ? messageOf(error) : `${describePlace(place)}: ${reason}`
       const written =
-        line === undefined ? `At least ${formatKeyCount(done)} of the file` : 'The keys before this line'
+        place === undefined
+          ? `At least ${formatKeyCount(done)} of the file`
+          : `The keys before this ${'line' in place ? 'line' : 'element'}`
       const message = `${cause}. ${writing ? `${written} were` : 'Nothing was'} written.`.replace(
         /\?\. /,
         '? ',
@@ -106,7 +132,7 @@ export async function upload(
   path: string,
   read: () => AsyncIterable<UploadEntry>,
 ): Promise<void> {
-  const { client, args, json, output } = context
+  const { args, json, output } = context
   const pass = async (writing?: WritingPass): Promise<UploadCounts> => {
     const dryRun = writing === undefined
     let expired = 0
@@ -117,10 +143,9 @@ export async function upload(
       }
     }
     const written = await sendInBatches(context, unexpired(), writing, async (batch) => {
-      const body = { entries: batch.map(({ entry }) => entry), dryRun }
-      const answer = await client.request<UploadCounts>(path, { method: 'POST', body })
+      const answer = await postBatch<UploadCounts>(context, path, batch.json, { dryRun })
       expired += answer.expired
-      return dryRun ? batch.length : answer.written
+      return dryRun ? batch.json.length : answer.written
     })
     return { written, expired }
   }
