@@ -1,5 +1,6 @@
 // The commands that show what takes the memory, what flows on the topics, and which calls are slow.
 import { plain, plainJson, quoteForShell } from '../common/plain.js'
+import { bytes, duration } from '../common/units.js'
 import type { MemoryAnswer } from '../operation/http/memory.js'
 import type { ClusterSlowCall, SlowCallsAnswer } from '../operation/http/slow-calls.js'
 import type { TopicsAnswer } from '../operation/http/topics.js'
@@ -11,7 +12,7 @@ import type { Command, Context } from './command.js'
 import { warn, warnOfPattern } from './input.js'
 import { NAMESPACE_OPTION, statePath } from './listing.js'
 import { locks } from './lock-list.js'
-import { bytes, type Cell, duration, listNames, paint, silentMembers, table } from './text.js'
+import { type Cell, listNames, paint, silentMembers, table } from './text.js'
 
 /** How long `follow` waits for a first message before it prints a hint. */
 const IDLE_HINT_MS = 5_000

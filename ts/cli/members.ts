@@ -3,12 +3,13 @@ import { messageOf } from '../common/errors.js'
 import { LEVELS } from '../common/log.js'
 import type { Member } from '../common/member.js'
 import { formatUtc, plain } from '../common/plain.js'
+import { bytes } from '../common/units.js'
 import { forceLeaveAdvice, PHI_OVERDUE } from '../health/force-leave.js'
 import type { Health } from '../health/health.js'
 import type { DescribedMember as Shown } from '../operation/http/members.js'
 import { CommandFailed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
-import { bytes, type Cell, paint, show, type Tone, table } from './text.js'
+import { type Cell, paint, show, type Tone, table } from './text.js'
 
 const LIVENESS_TONES: Readonly<Record<Member['liveness'], Tone>> = {
   alive: 'good',

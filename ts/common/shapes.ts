@@ -14,6 +14,8 @@ export const isNumber = (value: unknown): value is number => Number.isFinite(val
 export const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && Number(value) >= 0
 export const isBuffer = (value: unknown): value is Buffer => Buffer.isBuffer(value)
 export const isList = (value: unknown): value is unknown[] => Array.isArray(value)
+/** Whether a value is an object or an array, and not null. */
+export const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
 /** Whether a value is an object other than null or an array. */
 export const isRecord = (value: unknown): value is Record<string, unknown> =>
   typeof value === 'object' && value !== null && !Array.isArray(value)

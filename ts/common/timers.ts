@@ -101,6 +101,9 @@ export function after(ms: number, act: () => void): Timer {
   }
 }
 
+/** Resolves in the next turn of the event loop, so that a long task lets other work run. */
+export const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+
 /**
  * Defers a retry or a rejection, so that answers that arrived while this thread was busy are read first. That
  * takes two turns of the event loop: a stream that the addon hands over in this turn is first read in the next.

@@ -19,7 +19,7 @@ import { filterTags } from '../common/member.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
-import { after, performance, setImmediate, sleep, type Timer } from '../common/timers.js'
+import { after, nextTurn, performance, sleep, type Timer } from '../common/timers.js'
 import type { FirstUse } from '../first-use.js'
 import { limitReporterOf } from '../internals.js'
 import type { AnyOptions } from '../messages/balancer.js'
@@ -435,7 +435,7 @@ export class HearsayClient extends ClientProxy {
     if (sent.backlogged) await sent.drained()
     // Complete in a later turn. A controller may return this observable, and NestJS must subscribe to it
     // before it completes.
-    await new Promise((resolve) => setImmediate(resolve))
+    await nextTurn()
     return undefined as T
   }
 }

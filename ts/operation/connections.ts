@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { type Server, Socket } from 'node:net'
 import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
-import { setImmediate } from '../common/timers.js'
+import { nextTurn } from '../common/timers.js'
 
 /** The properties that Node.js adds to a server's sockets. An upgraded connection has no `parser`. */
 interface ServerSocket extends Socket {
@@ -64,5 +64,5 @@ export async function destroyConnections(server: Server): Promise<void> {
   })
   await Promise.all(closed)
   // Wait for the TLS and WebSocket wrappers too, which close a few event loop turns after their socket.
-  for (let turn = 0; turn < 10; turn++) await new Promise((resolve) => setImmediate(resolve))
+  for (let turn = 0; turn < 10; turn++) await nextTurn()
 }

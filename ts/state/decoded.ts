@@ -1,5 +1,6 @@
 import type { RawChange } from '../addon/reader.js'
 import { attempt } from '../common/errors.js'
+import { isObject } from '../common/shapes.js'
 
 /**
  * The decoded forms of a change that several watchers receive. All watchers of a key belong to one namespace,
@@ -35,8 +36,6 @@ export function sharedValue(change: RawChange, isJson: boolean, decode: () => un
   decoded.shared ??= { value: isJson ? freezeJson(decode()) : decode() }
   return decoded.shared.value
 }
-
-const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
 
 /** Copies a result of `JSON.parse`, several times faster than parsing its text again. */
 function copyJson(value: object): object {

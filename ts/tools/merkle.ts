@@ -1,7 +1,7 @@
 import { types } from 'node:util'
 import { checkKey, wrongArgument } from '../common/check.js'
 import { callAddon } from '../common/errors.js'
-import { performance, setImmediate } from '../common/timers.js'
+import { nextTurn, performance } from '../common/timers.js'
 import { binding, type NativeMerkle, type NativeMerkleComparison } from '../native.js'
 
 /** The work that `diffRemote` does in one turn of the event loop, in hashed entries. */
@@ -10,8 +10,6 @@ const STEP_WORK = 16_384
 const ANSWER_WORK = 65_536
 /** A comparison that has run for less time than this does not yield, which would slow down small ones. */
 const TURN_MS_MIN = 0.2
-
-const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /** Returns a function that yields to the event loop, unless it has just done so. */
 function createPacer(): () => Promise<void> | undefined {

@@ -10,7 +10,7 @@ import { classifyFailure, isAbsent, isUnanswered } from '../../common/peer-failu
 import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything, isString } from '../../common/shapes.js'
-import { performance, setImmediate, sleep } from '../../common/timers.js'
+import { nextTurn, performance, sleep } from '../../common/timers.js'
 import { FirstUse } from '../../first-use.js'
 import { addProbe } from '../../health/probes.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
@@ -435,7 +435,7 @@ export class Counters {
     let left = this.#counts.size
     for (const key of this.#counts.keys()) {
       if (left-- === 0) break
-      if (left % SCAN_BATCH_SIZE === 0) await new Promise(setImmediate)
+      if (left % SCAN_BATCH_SIZE === 0) await nextTurn()
       const count = this.#counts.find(key)
       if (count === undefined) continue
       const { by } = count

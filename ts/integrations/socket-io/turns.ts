@@ -1,11 +1,11 @@
-import { setImmediate } from '../../common/timers.js'
+import { nextTurn } from '../../common/timers.js'
 
 /** Lets callers continue one at a time, each in its own turn of the event loop. */
 export class EventLoopPacer {
   #last: Promise<void> = Promise.resolve()
 
   next(): Promise<void> {
-    this.#last = this.#last.then(() => new Promise((resolve) => setImmediate(resolve)))
+    this.#last = this.#last.then(nextTurn)
     return this.#last
   }
 }

@@ -3,7 +3,7 @@ import { nativeOf } from '../../addon/natives.js'
 import { readKeys } from '../../addon/packed.js'
 import { HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
-import { performance, setImmediate } from '../../common/timers.js'
+import { nextTurn, performance } from '../../common/timers.js'
 import { SPACES } from '../../state/watchers.js'
 import type { OperatedCluster } from '../operated.js'
 
@@ -56,7 +56,7 @@ async function* scanKeys(
     yield space === '' ? found : found.map((key) => key.slice(space.length))
     last = next
     if (performance.now() < pauseAt) continue
-    await new Promise((resolve) => setImmediate(resolve))
+    await nextTurn()
     pauseAt = performance.now() + TIME_SLICE_MS
   }
 }

@@ -1,7 +1,7 @@
 // The endpoint that shows what takes the memory of a member.
 import { nativeOf } from '../../addon/natives.js'
 import { callAddon } from '../../common/errors.js'
-import { performance, setImmediate } from '../../common/timers.js'
+import { nextTurn, performance } from '../../common/timers.js'
 import type { NativeUsage, ScannedUsage } from '../../native.js'
 import { exposedBy } from '../../state/exposed.js'
 import { hostOf } from '../../state/state.js'
@@ -55,7 +55,7 @@ async function scan(
         const result = callAddon(nativeOf(cluster), () => running.step())
         if (result !== null) return result
       } while (performance.now() < pauseAt)
-      await new Promise((resolve) => setImmediate(resolve))
+      await nextTurn()
     }
     return undefined
   } finally {

@@ -1,7 +1,9 @@
 // The stored form of a session: how its versions rank, and when it expires.
+
 import { randomInt } from 'node:crypto'
 import { show } from '../../../common/check.js'
 import { HearsayError } from '../../../common/errors.js'
+import { isObject } from '../../../common/shapes.js'
 import { applicationEpochMs, epochMs } from '../../../common/timers.js'
 
 /** A smaller difference between the two clocks can be the time between their readings. */
@@ -54,7 +56,6 @@ export interface StoredSession extends Rank {
   data: SessionContent
 }
 
-const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
 const isOptionalNumber = (value: unknown): boolean => value === undefined || Number.isFinite(value)
 
 export function isStoredSession(value: unknown): value is StoredSession {
