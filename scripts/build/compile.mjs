@@ -122,6 +122,23 @@ const inlinePage = {
   },
 }
 
+/**
+ * Puts cross-spawn into a file of its own. It is CommonJS, for which the bundler would add a dynamic `require` to the file that the
+ * command line shares with the library, and users' bundlers warn of that.
+ *
+ * @type {import('esbuild').Plugin}
+ */
+const spawnApart = {
+  name: 'spawn-apart',
+  setup({ onResolve }) {
+    onResolve({ filter: /^cross-spawn$/ }, async ({ path }) => {
+      const outfile = join(DIST, 'cross-spawn.cjs')
+      await build({ absWorkingDir: ROOT, entryPoints: [path], outfile, bundle: true, platform: 'node' })
+      return { path: './cross-spawn.cjs', external: true }
+    })
+  },
+}
+
 /** @param {import('esbuild').BuildOptions} options */
 function bundle(options) {
   return build({
@@ -135,6 +152,8 @@ function bundle(options) {
       ...Object.keys(manifest.devDependencies),
       ...Object.keys(manifest.peerDependenciesMeta),
     ].filter((name) => !BUNDLED.includes(name)),
+    // ES modules need no wrapper.
+    mainFields: ['module', 'main'],
     splitting: true,
     // These names are for the parts that are loaded later.
     chunkNames: '[name]-[hash]',
@@ -142,7 +161,7 @@ function bundle(options) {
     platform: 'node',
     target: 'node20.19',
     metafile: true,
-    plugins: [together, inlinePage],
+    plugins: [together, inlinePage, spawnApart],
     // `"sideEffects": false` in package.json is for the bundlers of users. Here it would undo the plugin.
     ignoreAnnotations: true,
     logLevel: 'warning',
