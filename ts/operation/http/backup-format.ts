@@ -47,9 +47,9 @@ export interface StoreSpace {
 export interface RestoreResult extends StoreSpace {
   readonly action: 'created' | 'changed' | 'unchanged' | 'expired' | 'skipped'
   /** Why the entry is skipped. */
-  readonly reason?: string
+  readonly reason?: string | undefined
   /** A counter's value before the restore. */
-  readonly previous?: string
+  readonly previous?: string | undefined
 }
 
 /** The response of `POST /v1/restore`. */

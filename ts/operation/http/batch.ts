@@ -1,6 +1,6 @@
 // Writes of many keys in one request, for imports and restores.
 import { argument, integer, object, text } from '../../common/check.js'
-import { encodeBytes } from '../../common/codec.js'
+import { encode } from '../../common/codec.js'
 import { callAddon, codeOf, HearsayError, messageOf } from '../../common/errors.js'
 import { TTL_MAX_MS } from '../../common/ttl.js'
 import { hostOf, type StateHost } from '../../state/state.js'
@@ -67,20 +67,22 @@ export async function importKeys(call: RouteCall): Promise<object> {
   const host = hostOf(call.state)
   const native = host.native()
   const { entries, dryRun } = parseBatch(call, (entry) => {
-    const { key: given, ttlMs, ...value } = argument(importEntryShape, entry, 'entry')
-    const key = argument(text, given, 'key')
+    const fields = argument(importEntryShape, entry, 'entry')
+    const key = argument(text, fields.key, 'key')
     // Call `has` only to validate the key: it throws if the key starts with the prefix reserved for
     // namespaces.
     call.state.has(key)
-    const bytes = encodeBytes(host.codec, `the value of '${key}'`, valueFromBody(value))
-    callAddon(native, (n) => n.checkWrite(host.space + key, bytes.length))
-    return { key: host.space + key, bytes, ttlMs }
+    const value = encode(host.codec, `the value of '${key}'`, valueFromBody(fields))
+    callAddon(native, (n) => n.checkWrite(host.space + key, Buffer.byteLength(value)))
+    return { key: host.space + key, value, ttlMs: fields.ttlMs }
   })
   if (dryRun) return { written: 0, expired: 0 }
   let backlogged: string | undefined
-  for (const [index, { key, bytes, ttlMs }] of entries.entries()) {
+  for (const [index, { key, value, ttlMs }] of entries.entries()) {
     const version = withEntryIndexInErrors(index, () =>
-      callAddon(native, (n) => n.setBytes(key, bytes, ttlMs)),
+      callAddon(native, (n) =>
+        typeof value === 'string' ? n.setText(key, value, ttlMs) : n.setBytes(key, value, ttlMs),
+      ),
     )
     if (version.length > 32) backlogged = key
   }

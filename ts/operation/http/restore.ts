@@ -19,7 +19,8 @@ import { confirmFlushed, confirmReplicated } from './restore-confirm.js'
 import { type CurrentValues, planCounter, planValue, type RestorePlan } from './restore-plan.js'
 
 /** A plan, and the key prefix of its namespace. */
-interface PlannedEntry extends RestorePlan {
+interface PlannedEntry {
+  readonly plan: RestorePlan
   readonly space: string
 }
 
@@ -50,7 +51,7 @@ function createPlanner(host: StateHost): (entry: unknown) => PlannedEntry {
       if (bytes.toString('base64') !== base64) throw new HttpError(400, 'base64 must be a string of base64')
       const ttlMs =
         expiresAt === undefined ? Number.POSITIVE_INFINITY : Math.min(expiresAt - epochMs(), TTL_MAX_MS)
-      return { space, ...planValue(current, namespace, { key, bytes, ttlMs }) }
+      return { space, plan: planValue(current, namespace, { key, bytes, ttlMs }) }
     }
     if (
       !namespace?.startsWith(COUNTERS_NAMESPACE_PREFIX) ||
@@ -62,12 +63,12 @@ function createPlanner(host: StateHost): (entry: unknown) => PlannedEntry {
     // Both entries would add their difference to the same previous value.
     if (counters.has(space + key)) throw new HttpError(400, 'this counter occurs twice')
     counters.add(space + key)
-    return { space, ...planCounter(current, { namespace, key, sum, period }) }
+    return { space, plan: planCounter(current, { namespace, key, sum, period }) }
   }
 }
 
 /** Returns by how much a plan grows the store. Throws if its key or value exceeds a limit. */
-function measure(native: NativeCluster, { space, write }: PlannedEntry): StoreSpace {
+function measure(native: NativeCluster, { space, plan: { write } }: PlannedEntry): StoreSpace {
   if (write === undefined) return { entries: 0, bytes: 0 }
   const key = space + write.key
   native.checkWrite(key, write.bytes.length)
@@ -84,7 +85,8 @@ function apply(
   plans: readonly PlannedEntry[],
 ): { keys: string[]; bytes: number; backlogged?: string } {
   const applied: ReturnType<typeof apply> = { keys: [], bytes: 0 }
-  for (const [index, { space, write, remove, dependsOn = [] }] of plans.entries()) {
+  for (const [index, { space, plan }] of plans.entries()) {
+    const { write, remove, dependsOn = [] } = plan
     for (const key of dependsOn) applied.keys.push(space + key)
     if (write === undefined) continue
     const [key, ttlMs] = [space + write.key, Number.isFinite(write.ttlMs) ? write.ttlMs : undefined]
@@ -109,12 +111,14 @@ export async function restore(call: RouteCall): Promise<RestoreAnswer> {
   checkSynced(cluster, native, 'restore')
   // A counter's current value includes this member's buffered additions.
   flushBuffers(cluster)
-  const plan = createPlanner(host)
+  const planEntry = createPlanner(host)
   const results: RestoreResult[] = []
   const { entries, dryRun } = parseBatch(call, (entry) => {
-    const planned = plan(entry)
-    const { space: _space, write: _write, remove: _remove, dependsOn: _dependsOn, ...outcome } = planned
-    results.push({ ...outcome, ...callAddon(native, (n) => measure(n, planned)) })
+    const planned = planEntry(entry)
+    // Spreading these objects would cost more than writing the entry.
+    const { action, reason, previous } = planned.plan
+    const { entries, bytes } = callAddon(native, (n) => measure(n, planned))
+    results.push({ action, reason, previous, entries, bytes })
     return planned
   })
   const warnings = replicationWarnings(cluster)
@@ -132,8 +136,8 @@ export async function restore(call: RouteCall): Promise<RestoreAnswer> {
   }
   const [freeEntries = 0, freeBytes = 0] = callAddon(native, (n) => n.freeSpace())
   return {
-    written: dryRun ? 0 : entries.filter(({ write }) => write !== undefined).length,
-    expired: dryRun ? 0 : entries.filter(({ action }) => action === 'expired').length,
+    written: dryRun ? 0 : entries.filter(({ plan }) => plan.write !== undefined).length,
+    expired: dryRun ? 0 : entries.filter(({ plan }) => plan.action === 'expired').length,
     stored: cluster.metrics().store.keys,
     cluster: internalsOf(cluster).label ?? '',
     free: { entries: freeEntries, bytes: freeBytes },

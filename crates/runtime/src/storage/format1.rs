@@ -15,13 +15,12 @@ use std::collections::BTreeMap;
 #[cfg(any(test, feature = "fuzzing"))]
 use std::net::{Ipv4Addr, SocketAddr};
 
-use hearsay_locks::types::{LastVote, VOTERS_MAX};
+use hearsay_locks::types::{LastVote, SavedVote, VOTERS_MAX};
 use hearsay_proto::member::{Liveness, MemberId};
 use hearsay_proto::saved_rows::{SavedPeer, VoterList, Write};
 use hearsay_proto::wire::{Reader, SavedVoter, name_is_valid};
 #[cfg(any(test, feature = "fuzzing"))]
 use {
-    hearsay_locks::types::SavedVote,
     hearsay_proto::member::{Generation, Incarnation, NAME_BYTES_MAX},
     hearsay_proto::wire::Field,
 };
