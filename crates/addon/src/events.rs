@@ -249,7 +249,8 @@ impl EventQueue {
             Event::Rejoined { dropped } => self.pack(Kind::Rejoined, |w| w.number(dropped as f64)),
             Event::ClockOff { off_ms } => self.pack(Kind::ClockOff, |w| w.number(off_ms as f64)),
             Event::Logged(note) => {
-                self.pack(Kind::Logged, |w| w.byte(note.level as u8).text(note.text).text(&note.facts_json()))
+                let fields = serde_json::to_string(&note.fields()).unwrap_or_default();
+                self.pack(Kind::Logged, |w| w.byte(note.level as u8).text(note.text).text(&fields))
             }
             Event::AddressChosen { address, why } => {
                 self.pack(Kind::AddressChosen, |w| w.text(&address.to_string()).text(&why))

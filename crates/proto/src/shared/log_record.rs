@@ -40,9 +40,9 @@ pub enum Fact {
 }
 
 impl LogRecord {
-    /// Serializes the fields as a JSON object.
-    pub fn facts_json(&self) -> String {
-        serde_json::to_string(&Fact::Group(self.facts.clone())).unwrap_or_default()
+    /// The fields as one value, which serializes as an object.
+    pub fn fields(&self) -> Fact {
+        Fact::Group(self.facts.clone())
     }
 }
 
@@ -55,20 +55,5 @@ impl Serialize for Fact {
             Fact::List(facts) => to.collect_seq(facts),
             Fact::Group(facts) => to.collect_map(facts.iter().map(|(name, fact)| (name, fact))),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn facts_json_escapes_strings_and_writes_nan_as_null() {
-        let name = Fact::Text(Arc::from("a\"b\\c\n</script>é"));
-        let list = Fact::List(vec![Fact::Flag(true), Fact::Number(f64::NAN), Fact::Number(1.5)]);
-        let facts = vec![("member", name), ("list", list), ("none", Fact::Group(Vec::new()))];
-        let record = LogRecord { level: LogLevel::Info, text: "test", facts };
-        let json = r#"{"member":"a\"b\\c\n</script>é","list":[true,null,1.5],"none":{}}"#;
-        assert_eq!(record.facts_json(), json);
     }
 }

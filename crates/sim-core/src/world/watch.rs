@@ -47,7 +47,9 @@ impl World {
         }
         let (now, name) = (seconds(self.now), World::name(host));
         match event {
-            Event::Logged(note) => println!("{now} {name} decides: {} {}", note.text, note.facts_json()),
+            Event::Logged(note) => {
+                println!("{now} {name} decides: {} {}", note.text, serde_json::json!(note.fields()))
+            }
             event => println!("{now} {name} tells its user: {event:?}"),
         }
     }

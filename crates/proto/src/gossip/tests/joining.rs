@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::network::{World, address, config};
+use crate::shared::log_record::Fact;
 use crate::shared::member::{Liveness, Tags};
 use crate::shared::output::Event;
 use crate::{Config, Seed};
@@ -81,10 +82,10 @@ fn merge_of_two_clusters_is_logged_once_with_the_address_that_caused_it() {
     }
     world.run(secs(70));
     assert_eq!(world.hosts[1].gossip.live_count(), 2, "they know nothing of each other");
-    let merged = |world: &World, host: usize| -> Vec<String> {
+    let merged = |world: &World, host: usize| {
         let text = |event: &Event| match event {
             Event::Logged(note) if note.text.starts_with("this cluster merged with another") => {
-                Some(note.facts_json())
+                Some(note.facts.clone())
             }
             _ => None,
         };
@@ -95,7 +96,7 @@ fn merge_of_two_clusters_is_logged_once_with_the_address_that_caused_it() {
     world.join(1, 2);
     world.run_until(secs(10), |w| w.hosts.iter().all(|h| h.gossip.live_count() == 4));
     world.run(secs(5));
-    assert_eq!(merged(&world, 2), [format!(r#"{{"address":"{}"}}"#, address(1))]);
+    assert_eq!(merged(&world, 2), [[("address", Fact::Text(address(1).to_string().into()))]]);
     assert!((0..4).all(|host| merged(&world, host).len() == 1), "each member logs it once");
 }
 
