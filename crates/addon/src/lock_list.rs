@@ -71,11 +71,11 @@ impl LockList {
             let count = if token.is_some() { &mut held } else { &mut waiting };
             *count += 1;
             if *count <= max {
-                let mut request = json!({ "name": name, "ms": since.elapsed().as_millis() as u64 });
-                if let Some(token) = token {
-                    request["token"] = json!(token);
-                }
-                listed.push(request);
+                let ms = since.elapsed().as_millis() as u64;
+                listed.push(match token {
+                    Some(token) => json!({ "name": name, "token": token, "ms": ms }),
+                    None => json!({ "name": name, "ms": ms }),
+                });
             }
         }
         json!({ "requests": listed, "held": held, "waiting": waiting }).to_string()
