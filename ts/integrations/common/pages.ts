@@ -1,10 +1,8 @@
-import { setImmediate } from '../../common/timers.js'
+import { nextTurn } from '../../common/timers.js'
 import type { State } from '../../state/state.js'
 
 /** Reading or deleting this many entries blocks the event loop for about 10 ms. */
 const PAGE_KEYS_MAX = 1_000
-
-const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /**
  * Yields the keys with this prefix in sorted pages, and lets the event loop run between two pages. A key that
