@@ -4,6 +4,7 @@ mod distance;
 mod exits;
 mod far_seeds;
 mod placement;
+mod rollouts;
 mod rules;
 mod unknown_voters;
 
