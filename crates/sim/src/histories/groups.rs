@@ -191,6 +191,14 @@ fn saved_votes(world: &World, host: usize) -> impl Iterator<Item = &SavedVote> {
     })
 }
 
+/// The terms that a host's member has saved while it had no group. They outlast the directories of their voters.
+fn noted_terms(world: &World, host: usize) -> impl Iterator<Item = VotedTerms> {
+    world.hosts[host].disk.iter().flat_map(|disk| disk.other_rows()).filter_map(|row| match row {
+        Write::VoterNotes(notes) => notes.terms.clone(),
+        _ => None,
+    })
+}
+
 pub fn has_saved_term(world: &World, host: usize) -> bool {
     saved_votes(world, host).any(|vote| vote.terms.is_some())
 }
@@ -201,7 +209,9 @@ pub fn lacks_saved_voter(world: &World) -> bool {
     let votes = || (0..world.hosts.len()).flat_map(|host| saved_votes(world, host));
     let running = world.members().filter_map(|(_, gossip)| gossip.locks_term().cloned());
     let running = running.map(|current| VotedTerms { current, accepted: None });
-    let newest = votes().flat_map(|vote| vote.terms.clone()).chain(running).max_by_key(VotedTerms::rank);
+    let noted = (0..world.hosts.len()).flat_map(|host| noted_terms(world, host));
+    let saved = votes().flat_map(|vote| vote.terms.clone()).chain(noted);
+    let newest = saved.chain(running).max_by_key(VotedTerms::rank);
     let has_exited = |id| world.members().all(|(_, gossip)| gossip.id() != id);
     let is_unsaved = |id| votes().all(|saved| saved.vote.id != id);
     match newest {
