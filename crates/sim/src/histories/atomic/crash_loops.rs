@@ -116,9 +116,8 @@ fn longest_waits(seed: u64, crash_loop: CrashLoop) -> BTreeMap<Call, Duration> {
     let mut users = Users::new(seed, survivors + 1, survivors, Config::lan());
     let seeds = [0, survivors.min(2) - 1, survivors];
     users.run_for(secs(3));
-    users.call(0, 0, Kind::Change);
-    users.run_for(secs(1));
-    // The bootstrap would have waited for the last seed.
+    assert!(users.update(0, 0, secs(4)), "{crash_loop:?}");
+    // The first lock would have waited for the last seed.
     (0..survivors).for_each(|host| users.world.list_seeds(host, &seeds));
     users.run_for(secs(3) + MS * (seed * 137 % 1_000) as u32);
     users.world.random_names = !has_fixed_name;
