@@ -95,6 +95,13 @@ impl SavedVotes {
             .max_by_key(|term| term.number)
     }
 
+    /// The highest fencing token of the saved terms of other groups that would seem newer than `term` after a restart.
+    fn token_bound_ahead_of(&self, term: &Term) -> Option<u64> {
+        let is_ahead = |terms: &VotedTerms| terms.current.group != term.group && terms.rank().0 >= term.base;
+        let ahead = self.instances.iter().filter(|instance| instance.terms.as_ref().is_some_and(is_ahead));
+        ahead.map(token_bound).max()
+    }
+
     /// The vote of an earlier process that has the highest fencing tokens.
     pub fn newest(&self) -> Option<&SavedVote> {
         self.instances.iter().max_by_key(|instance| token_bound(instance))
@@ -272,6 +279,16 @@ impl Locks {
         }
     }
 
+    /// Asks the coordinator for a term above those of other groups in this directory, such as one in which the server
+    /// ran alone. A restart would otherwise resume that group, beside this one (`L33`).
+    fn request_higher_term(&mut self) {
+        let Some(term) = &self.term else { return };
+        if let Some(above) = self.saved_votes.token_bound_ahead_of(term) {
+            self.saved_votes.next_report_at = self.now + VOTE_REPORT_INTERVAL;
+            self.send(term.coordinator, Body::Absorb { above });
+        }
+    }
+
     /// Reports the votes of earlier processes to the members that need them. If the quorum is lost, also
     /// prompts the peers to report the votes in their storage directories.
     pub(super) fn tick_saved_votes(&mut self) {
@@ -279,6 +296,7 @@ impl Locks {
             return;
         }
         self.adopt_saved_term();
+        self.request_higher_term();
         let Some(term) = &self.term else { return };
         let report = |instance: &SavedVote| {
             let accepted = instance.terms.as_ref().and_then(|terms| terms.accepted.clone());
@@ -328,7 +346,10 @@ impl Locks {
         if !self.inbox.is_empty() {
             return self.now;
         }
-        let is_needed = self.term.as_ref().is_some_and(|term| self.votes_to_report(term).next().is_some());
+        let is_needed = self.term.as_ref().is_some_and(|term| {
+            self.votes_to_report(term).next().is_some()
+                || self.saved_votes.token_bound_ahead_of(term).is_some()
+        });
         if is_needed || self.is_voter_without_quorum() { self.saved_votes.next_report_at } else { Time::MAX }
     }
 

@@ -83,6 +83,31 @@ fn restarted_seeds_wait_for_the_call_of_a_running_member() {
     }
 }
 
+/// The group of the lone run is younger, so its tokens are higher than those of the cluster.
+#[test]
+fn a_server_that_ran_alone_before_it_joined_does_not_resume_that_group() {
+    let mut c = Cluster::new(1, 3, Config::lan(), false);
+    c.add_disks(SECOND / 200);
+    c.seeds = Some(vec![0, 1]);
+    (0..2).for_each(|host| c.start(host));
+    c.bootstrap();
+    c.lock(0, 1, SECOND * 10);
+    c.run_for(SECOND * 10);
+    (c.seeds, c.has_disjoint_seeds) = (Some(vec![2]), true);
+    c.start(2);
+    let request = c.lock(2, 2, SECOND * 20).unwrap();
+    c.run_for(SECOND * 20);
+    c.release(2, request);
+    c.crash(2);
+    (c.seeds, c.has_disjoint_seeds) = (None, false);
+    c.start(2);
+    c.run_for(SECOND * 20);
+    assert_eq!((grants(&c), c.has_failed()), (3, false));
+
+    restart_two_apart(&mut c);
+    assert_eq!((grants(&c), c.has_failed()), (3, false), "{}", c.states());
+}
+
 #[test]
 fn vanished_members_that_decline_to_vote_do_not_delay_the_first_lock() {
     let mut c = Cluster::new(1, 3, Config::lan(), false);
