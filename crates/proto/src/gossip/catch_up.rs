@@ -1,6 +1,8 @@
 //! Connects [`CatchUp`](crate::health::catch_up::CatchUp) to the engine: names the sources, compares Merkle
 //! roots with them, and reports a healed partition (`S15`).
 
+use std::collections::BTreeSet;
+
 use super::Gossip;
 use super::inbound::Sender;
 use crate::health::catch_up::Standing;
@@ -25,13 +27,21 @@ impl Gossip {
         }
     }
 
-    /// Records that the lock voters have worked without this member, so their coordinator has the writes that it
-    /// may have missed.
-    pub(super) fn catch_up_with_coordinator(&mut self, now: Now) {
-        self.record_missed_writes(now);
-        if let Some(coordinator) = self.locks_term().map(|term| term.coordinator) {
-            self.add_catch_up_source(now, coordinator);
+    /// Makes the live voters of the current term sources, while locks wait.
+    pub(super) fn add_voters_as_sources(&mut self, now: Now) {
+        let catch_up = &mut self.health.catch_up;
+        let Some(term) = self.locking.locks.term().filter(|_| catch_up.may_lack_lock_writes(now.mono)) else {
+            return;
+        };
+        for &id in term.voters.iter().filter(|id| **id != self.roster.my_id() && self.roster.is_live(**id)) {
+            catch_up.add_voter(now.mono, id, self.roster.live_count(), &mut self.rng);
         }
+    }
+
+    /// Whether every quorum of the voters includes this member, so that no lock was held without it.
+    pub(super) fn is_in_every_quorum(&self) -> bool {
+        let is_other = |id| id != self.roster.my_id();
+        self.locks_term().is_some_and(|term| !term.is_quorum(&BTreeSet::new(), is_other))
     }
 
     /// Makes locks wait if a grant has overtaken the news that its coordinator has returned from a partition.

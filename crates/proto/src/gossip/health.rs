@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_locks::types::Term;
+
 use super::Gossip;
 use crate::coordination::forming::{Forming, Sign};
 use crate::health::{ClockOff, Lost, live_peers};
@@ -169,10 +171,21 @@ impl Gossip {
     /// member, before the failure detector sees that datagram.
     pub(super) fn detect_own_partition(&mut self, now: Now) {
         let was_silent = self.detector.silence(now) >= self.config.detector.patience;
-        self.health.heal.detect_own_partition(now.mono, &self.roster, was_silent);
+        if was_silent || self.is_in_minority() {
+            self.health.heal.record_own_partition(now.mono);
+        }
         if was_silent && self.has_missed_own_death(now) {
             self.report_own_death(now);
         }
+    }
+
+    /// Whether suspicions leave at most half of the members alive. That does not matter beside all lock voters.
+    fn is_in_minority(&self) -> bool {
+        let (alive, live) = (self.roster.alive(), self.roster.live_count());
+        let has_all_voters = |term: &Term| term.voters.iter().all(|id| self.roster.is_alive(*id));
+        alive < live
+            && 2 * alive <= live + self.roster.dead()
+            && !self.locks_term().is_some_and(has_all_voters)
     }
 
     /// Whether this member was paused for so long that it counted as dead, in a case where no peer says so (`D13`).

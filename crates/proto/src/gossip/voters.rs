@@ -188,7 +188,7 @@ impl Gossip {
     pub(crate) fn record_removal_from_voters(&mut self, now: Now, before: Option<u64>) {
         let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
         if is_in_group && self.own_voter_group().is_none() {
-            self.catch_up_with_coordinator(now);
+            self.record_missed_writes(now);
         }
     }
 

@@ -2,7 +2,7 @@
 //! Locks and the report of a healed partition wait for that.
 //!
 //! Members of one side can match while they all lack the same writes. A wait therefore needs a match with a
-//! *source*, a peer from which this member was separated.
+//! *source*: a peer from which this member was separated, or for locks also a voter.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,6 +42,12 @@ pub enum Standing {
     Current,
 }
 
+#[derive(Clone, Copy)]
+enum Purpose {
+    Locks,
+    Heal,
+}
+
 /// The waits of this member for missed writes, and the sources that can prove that it has them.
 pub struct CatchUp {
     /// Set while this member may lack writes, because lock holders could not reach it.
@@ -58,6 +64,8 @@ pub struct CatchUp {
 
 struct Source {
     standing: Standing,
+    /// False for a voter that is a source only for locks. It may be on this member's side, so it completes no heal.
+    was_separated: bool,
     /// Whether this source has yet to acknowledge the heartbeat of a comparison.
     is_queried: bool,
     /// When the first comparison with any source was sent since this source's last datagram.
@@ -102,6 +110,8 @@ impl CatchUp {
     /// `clock`.
     pub fn begin_lock_wait(&mut self, now: Now, clock: Second) {
         self.locks = Some(Wait::new(now, clock));
+        // The voters of an earlier wait may belong to another group.
+        self.sources.retain(|_, source| source.was_separated);
     }
 
     /// Makes the report of a heal wait, because a dead member has returned in the second `clock`. A further return
@@ -114,9 +124,19 @@ impl CatchUp {
     /// Adds a live peer from which this member was separated, after a wait has begun. `members` is the number of
     /// live members.
     pub fn add_source(&mut self, now: Mono, id: MemberId, members: usize, rng: &mut Rng) {
+        self.add_voter(now, id, members, rng);
+        if let Some(source) = self.sources.get_mut(&id) {
+            source.was_separated = true;
+        }
+    }
+
+    /// Adds a live voter as a source for locks, after their wait has begun. A voter that is not stale has the writes
+    /// of all lock holders, however far behind the peers are that considered this member dead.
+    pub fn add_voter(&mut self, now: Mono, id: MemberId, members: usize, rng: &mut Rng) {
         if self.sources.len() < SOURCES_MAX && !self.sources.contains_key(&id) {
+            let standing = Standing::Current;
             self.sources
-                .insert(id, Source { standing: Standing::Current, is_queried: false, silent_since: None });
+                .insert(id, Source { standing, was_separated: false, is_queried: false, silent_since: None });
             self.compare_at =
                 self.compare_at.min(now + QUIET_DELAY + rng.up_to(self.crowd_interval(members)));
         }
@@ -145,29 +165,36 @@ impl CatchUp {
         }
     }
 
-    /// Whether a match with `peer` shows that this member has the writes that `wait` is for. A source has those
-    /// writes if its standing is at least `needed`. Without such a source, the best peers that are left must do.
-    fn is_proof(&self, now: Mono, wait: &Wait, peer: MemberId, needed: Standing) -> bool {
-        let is_best_left = || match self.best_standing() {
-            Some(Standing::Useless) | None => true,
-            Some(best) => self.is_source(peer, best),
+    /// Whether a match with `peer` shows that this member has the writes that `wait` is for. Without a source that
+    /// must have them, the best peers that are left must do.
+    fn is_proof(&self, now: Mono, wait: &Wait, peer: MemberId, purpose: Purpose) -> bool {
+        let worth = |source: &Source| match purpose {
+            Purpose::Heal if !source.was_separated => Standing::Useless,
+            Purpose::Heal | Purpose::Locks => source.standing,
         };
-        self.is_source(peer, needed) || wait.since + FALLBACK_DELAY <= now && is_best_left()
+        let needed = match purpose {
+            Purpose::Heal => Standing::Stale,
+            Purpose::Locks => Standing::Current,
+        };
+        let standing = self.sources.get(&peer).map_or(Standing::Useless, worth);
+        standing >= needed
+            || wait.since + FALLBACK_DELAY <= now
+                && self.sources.values().all(|other| worth(other) <= standing)
     }
 
     fn best_standing(&self) -> Option<Standing> {
         self.sources.values().map(|source| source.standing).max()
     }
 
-    fn is_source(&self, peer: MemberId, needed: Standing) -> bool {
-        self.sources.get(&peer).is_some_and(|source| source.standing >= needed)
+    fn is_current_source(&self, peer: MemberId) -> bool {
+        self.sources.get(&peer).is_some_and(|source| source.standing == Standing::Current)
     }
 
     /// Records that this member's entries equal those of `peer` as of the snapshot `settled`. `has_voters` is
     /// whether any lock voters are known. Without them there was no lock holder whose side matters.
     pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Moment, has_voters: bool) {
         let has_caught_up = self.locks.as_ref().is_some_and(|wait| {
-            let is_proof = self.is_proof(now, wait, peer, Standing::Current)
+            let is_proof = self.is_proof(now, wait, peer, Purpose::Locks)
                 || !has_voters && wait.since + FALLBACK_DELAY <= now;
             is_proof && settled.has_reached(wait.until)
         });
@@ -181,7 +208,7 @@ impl CatchUp {
     /// no side. Under overload, a download can finish although no comparison does. It must start late enough that
     /// lock holders have heard of this member.
     pub fn record_copy(&mut self, now: Mono, started_at: Mono, peers: &[MemberId]) {
-        let is_from_sources = peers.iter().all(|peer| self.is_source(*peer, Standing::Current));
+        let is_from_sources = peers.iter().all(|peer| self.is_current_source(*peer));
         let delay = if is_from_sources { QUIET_DELAY } else { FALLBACK_DELAY };
         self.locks.take_if(|wait| wait.since + delay <= started_at);
         self.drop_unneeded_sources(now);
@@ -195,7 +222,7 @@ impl CatchUp {
         self.heal.as_ref().is_some_and(|wait| {
             wait.since + QUIET_DELAY <= now
                 && (is_acknowledged || settled >= wait.until.stamped)
-                && self.is_proof(now, wait, peer, Standing::Stale)
+                && self.is_proof(now, wait, peer, Purpose::Heal)
         })
     }
 
@@ -211,8 +238,8 @@ impl CatchUp {
     }
 
     fn drop_unneeded_sources(&mut self, now: Mono) {
-        if self.heal.is_none() && !self.may_lack_lock_writes(now) {
-            self.sources.clear();
+        if !self.may_lack_lock_writes(now) {
+            self.sources.retain(|_, source| self.heal.is_some() && source.was_separated);
         }
         if self.sources.is_empty() {
             self.compare_at = Mono::FAR;
@@ -343,6 +370,19 @@ mod tests {
         assert_eq!(finishes(with(Standing::Useless), 4, SOURCE), (false, false));
         assert_eq!(finishes(with(Standing::Useless), 4, NEIGHBOUR), (false, false));
         assert_eq!(finishes(with(Standing::Useless), 5, NEIGHBOUR), (true, true));
+    }
+
+    #[test]
+    fn voter_finishes_the_wait_of_locks_unless_it_is_stale_but_completes_no_heal() {
+        let with = |standing| {
+            let mut catch_up = waiting(5);
+            catch_up.add_voter(at(0), NEIGHBOUR, 5, &mut Rng::from_number(1));
+            catch_up.record_standing(NEIGHBOUR, standing);
+            catch_up
+        };
+        assert_eq!(finishes(with(Standing::Current), 2, NEIGHBOUR), (true, false));
+        assert_eq!(finishes(with(Standing::Stale), 29, NEIGHBOUR), (false, false));
+        assert!(!with(Standing::Current).completes_heal(at(29), NEIGHBOUR, FRESH.stamped, true));
     }
 
     #[test]

@@ -11,7 +11,6 @@ use std::time::Duration;
 use crate::shared::member::MemberId;
 use crate::shared::metrics::SyncMetrics;
 use crate::shared::output::Healed;
-use crate::shared::roster::Roster;
 use crate::tables::Recent;
 use crate::time::{Mono, Now, Stamp};
 
@@ -179,14 +178,9 @@ impl Heal {
         if now.since(last_at) <= EARLY_ENTRY_LEAD_MAX { count } else { 0 }
     }
 
-    /// Records whether this member is cut off from the cluster. It is if suspicions leave at most half of the
-    /// members alive, or if all peers have been silent for long enough to declare it dead (`was_silent`).
-    pub fn detect_own_partition(&mut self, now: Mono, roster: &Roster, was_silent: bool) {
-        let (alive, live) = (roster.alive(), roster.live_count());
-        let is_minority = alive < live && 2 * alive <= live + roster.dead();
-        if is_minority || was_silent {
-            self.partitioned_at = Some(now);
-        }
+    /// Records that this member seems partitioned from the peers that matter, which may declare it dead.
+    pub fn record_own_partition(&mut self, now: Mono) {
+        self.partitioned_at = Some(now);
     }
 
     /// Ends the current recovery from a partition, and returns its summary. `after` has the current

@@ -364,3 +364,49 @@ fn slow_member_that_returns_to_a_large_cluster_is_not_flooded_while_it_differs()
     assert!(after.0 - sessions < hosts as u64, "{} sessions", after.0 - sessions);
     assert_eq!((after.1, healing.world.hosts[0].dropped), (suspicions, 0));
 }
+
+/// Hosts of which only the first `servers` vote. The other hosts are workers.
+fn with_servers(seed: u64, hosts: usize, servers: usize) -> World {
+    let mut world = World::new(seed, hosts, Config::lan());
+    let mut worker = Config::lan();
+    worker.locks.declines_to_vote = true;
+    (servers..hosts).for_each(|host| world.configure(host, worker.clone()));
+    world
+}
+
+/// The longest time for which one of the first `servers` hosts may not lock, while the link to three workers fails
+/// three times during an import.
+fn longest_wait_beside_slow_workers(seed: u64, servers: usize, outage: Duration) -> Duration {
+    let mut world = with_servers(seed, servers + 3, servers);
+    world.network.set_regions(&[ROUND_TRIP / 4; 2], |host| usize::from(host >= servers));
+    let mut healing = Healing::start(world);
+    healing.use_lock();
+    let world = &mut healing.world;
+    // The values need streams, so the workers stay behind.
+    world.network.without_streams.extend(servers..servers + 3);
+    (0..10).for_each(|n| world.write(0, &format!("price/{n}"), vec![7; 50_000]));
+    let (mut allowed_at, mut longest) = (vec![world.now; servers], Duration::ZERO);
+    for (is_down, time) in [(false, SECOND * 15), (true, outage)].into_iter().cycle().take(7) {
+        world.network.partition(|host| u32::from(is_down && host >= servers));
+        let end = world.now + time;
+        while world.now < end {
+            world.run(TICK);
+            for (host, at) in allowed_at.iter_mut().enumerate() {
+                *at = if may_lock(world, host) { world.now } else { *at };
+                longest = longest.max(world.now.since(*at));
+            }
+        }
+    }
+    assert!(world.gossip(servers).unwrap().len() < 10);
+    longest
+}
+
+#[test]
+fn servers_with_the_quorum_do_not_wait_for_workers_that_are_behind() {
+    for (seed, servers) in seeds().flat_map(|seed| [(seed, 1), (seed, 3)]) {
+        for outage in [3_500, 5_000, 6_500].map(Duration::from_millis) {
+            let longest = longest_wait_beside_slow_workers(seed, servers, outage);
+            assert!(longest < SECOND * 5, "seed {seed}, {servers} servers, {outage:?}: {longest:?}");
+        }
+    }
+}
