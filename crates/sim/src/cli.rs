@@ -176,6 +176,8 @@ pub enum Command {
 pub enum LockHistories {
     /// Ordinary deployments, whose locks must fail over within the documented times
     Deployments,
+    /// Holders that must read the writes of earlier holders
+    Reads,
     /// Faults while the group of voters bootstraps
     Foundings,
     /// Faults while the voters decide on a term

@@ -65,6 +65,7 @@ fn locks(args: &Options, only: Option<LockHistories>, is_manual: bool) -> Result
     let kind = match only {
         None => Kind::Random,
         Some(LockHistories::Deployments) => Kind::Deployments,
+        Some(LockHistories::Reads) => Kind::Reads,
         Some(LockHistories::Foundings) => Kind::Foundings,
         Some(LockHistories::Terms) => Kind::Terms,
         Some(LockHistories::Exits) => Kind::Exits,

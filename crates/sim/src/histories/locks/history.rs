@@ -42,6 +42,8 @@ pub enum Kind {
     Random,
     /// Ordinary deployments.
     Deployments,
+    /// Holders read and write the state, through failovers, partitions and deployments.
+    Reads,
     /// Faults just as a group is founded.
     Foundings,
     /// Faults just as the voters decide on a term.
