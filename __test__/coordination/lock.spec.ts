@@ -188,6 +188,23 @@ test('the function does not run if the lock is aborted or lost just as it is gra
   t.is(code(await t.throwsAsync(lost)), 'ERR_HEARSAY_LOCK_LOST')
 })
 
+test('a call whose member lacks the writes of an earlier holder asks again, until its timeout', async (t) => {
+  let last = 0
+  const native = { lock: () => ++last, unlock: () => {}, holdsLock: () => true }
+  const locks = new Locks({ native: () => native, isSynced: () => true } as unknown as LockHost)
+  const refuse = (): void =>
+    locks.deliver({ type: 'lockRefused', request: last, code: 'MISSING_WRITES', message: '', holder: '' })
+  const patient = locks.lock('', 'key', { timeoutMs })
+  refuse()
+  await until(() => last === 2)
+  locks.deliver({ type: 'lockGranted', request: 2, token: 9 })
+  t.is(((await patient) as Held).token, 9)
+  const hasty = locks.lock('', 'other', { timeoutMs: 1 })
+  await sleep(5)
+  refuse()
+  await t.throwsAsync(hasty, { code: 'ERR_HEARSAY_TIMEOUT', message: /writes of an earlier holder/ })
+})
+
 for (const resyncs of [true, false]) {
   const title = resyncs ? 'keeps no lock' : 'stops waiting for the state'
   test(`a call that is aborted at any moment after a grant that it cannot use ${title}`, async (t) => {

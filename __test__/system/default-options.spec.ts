@@ -55,6 +55,35 @@ test('with default options, every live member reads an update once it has resolv
   t.is(new Set(numbers).size, numbers.length)
 })
 
+test('with default options, each holder of a lock reads the writes of the last one', async (t) => {
+  await using tc = await createDefaultCluster(3)
+  const CALLS = 20
+  await playRounds(3, async (round) => {
+    const key = `round-${round}`
+    const readings: unknown[][] = []
+    const increment = (cluster: Cluster): void => {
+      const [plain, orders] = [cluster.state, cluster.namespace('orders').state]
+      const count = Number(plain.get(key) ?? 0)
+      readings.push([count, orders.get(key)])
+      plain.set(key, count + 1)
+      if (count % 2 === 0) orders.set(key, 'x'.repeat(2_000 + count))
+      else orders.delete(key)
+    }
+    const call = (cluster: Cluster) =>
+      unlessLockLost(cluster.lock(key, () => increment(cluster), PATIENT).then(() => true))
+    const results = await Promise.all(
+      tc.clusters.flatMap((cluster) => Array.from({ length: CALLS }, () => call(cluster))),
+    )
+    if (results.includes(undefined)) return false
+    const expected = results.map((_, count) => [
+      count,
+      count % 2 === 0 ? undefined : 'x'.repeat(1_999 + count),
+    ])
+    t.deepEqual(readings, expected)
+    return true
+  })
+})
+
 test('with default options, counters add up both sides of a partition, and a member that has left', async (t) => {
   await using tc = await createDefaultCluster(3)
   const sets = tc.clusters.map((cluster) => counters(cluster, 'usage'))

@@ -53,7 +53,7 @@ export class Application {
     this.#ports[name] = await this.#fleet.all('setUp', name)
     // The first caller becomes the lock coordinator, so that single calls, which the last process makes, cross
     // the network.
-    if (name === 'lock') await this.#fleet.processes[0].call('busy', name, 1)
+    if (name.startsWith('lock')) await this.#fleet.processes[0].call('busy', name, 1)
     if (workloads[name].hasSockets) await this.#connectSockets(this.#ports[name])
     await sleep(300)
     for (let user = 0; workloads[name].hasSessions && user < USERS; user++) {

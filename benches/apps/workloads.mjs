@@ -2,8 +2,12 @@
 import { randomUUID } from 'node:crypto'
 import { EventEmitter, on, once } from 'node:events'
 import { createServer } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { need } from '../messaging/kinds/need.mjs'
 import { now } from '../processes.mjs'
+
+const REDIS_UNLOCK =
+  "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0"
 
 /**
  * What a workload gets in each of the application's processes.
@@ -231,9 +235,7 @@ export const workloads = {
     busyCalls: 12_000,
     hearsay: ({ cluster, name }) => ({ call: (i) => cluster.lock(`${name}/${i}`, () => {}) }),
     redis({ redis, name }) {
-      const lua =
-        "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0"
-      redis.defineCommand('unlock', { numberOfKeys: 1, lua })
+      redis.defineCommand('unlock', { numberOfKeys: 1, lua: REDIS_UNLOCK })
       return {
         async call(i) {
           const [key, token] = [`${name}/${i}`, randomUUID()]
@@ -241,6 +243,26 @@ export const workloads = {
           await redis.unlock(key, token)
         },
       }
+    },
+  },
+  lockedWrite: {
+    title: 'read and write a key under a contended lock',
+    busyCalls: 3_000,
+    hearsay: ({ cluster }) => ({
+      call: () =>
+        cluster.lock('stock', () => cluster.state.set('stock', (cluster.state.get('stock') ?? 0) + 1)),
+    }),
+    redis({ redis }) {
+      redis.defineCommand('unlock', { numberOfKeys: 1, lua: REDIS_UNLOCK })
+      const increment = async () => {
+        const token = randomUUID()
+        while ((await redis.set('stock/lock', token, 'PX', 10_000, 'NX')) === null) await sleep(1)
+        const stock = Number(await redis.get('stock'))
+        await Promise.all([redis.set('stock', stock + 1), redis.unlock('stock/lock', token)])
+      }
+      // The callers of a process take turns, so that only one of them polls.
+      let turn = Promise.resolve()
+      return { call: () => (turn = turn.then(increment)) }
     },
   },
   cacheMiss: {

@@ -117,7 +117,7 @@ export interface Counters {
     pullsGivenUp: number
     /** Initial syncs from a member at least 40 ms away, because no nearer one responded. */
     pullsFromFar: number
-    /** Locks acquired after this member stopped waiting for the writes that it missed in a partition. */
+    /** Locks acquired after this member stopped waiting for writes: of a partition, or of a holder that is gone. */
     locksBeforeCatchUp: number
   }
   members: {

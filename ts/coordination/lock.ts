@@ -32,6 +32,8 @@ const DEFAULT_TIMEOUT_MS = 30_000
 const TRY_LOCK_TIMEOUT_MS = 5_000
 /** Maximum locks that a member holds or waits for. The addon has the same limit. */
 const LOCK_REQUESTS_MAX = 65_536
+/** The addon's reason for returning a granted lock: the writes of earlier holders have not arrived. */
+const MISSING_WRITES = 'MISSING_WRITES'
 
 /**
  * Internal namespace prefix of leader election locks, which separates them from ordinary locks. The name of
@@ -103,7 +105,8 @@ interface PendingLockRequest {
   space: string
   key: string
   hasWork: boolean
-  resolve(held: Lease): void
+  /** `held` is undefined if this member lacks writes of earlier holders. */
+  resolve(held: Lease | undefined): void
   reject(error: Error): void
 }
 
@@ -411,6 +414,10 @@ export class Locks {
           deadline,
           signal,
         })
+        if (held === undefined) {
+          if (performance.now() < deadline) continue
+          throw missingWritesError(key)
+        }
         // Check `isSynced` again after the grant. This member may have been partitioned when it sent the
         // request, and still lack the writes of earlier holders.
         if (this.#ended === undefined && this.#host.isSynced()) return held
@@ -432,24 +439,26 @@ export class Locks {
     }
   }
 
-  /** Sends one lock request and waits for the grant. `full` is the lock's name with its namespace prefix. */
+  /**
+   * Sends one lock request and waits for the grant. `full` is the lock's name with its namespace prefix.
+   * Resolves with undefined if the request must be repeated.
+   */
   async #request(
     { space, key, hasWork }: Pick<PendingLockRequest, 'space' | 'key' | 'hasWork'>,
     full: string,
     { timeoutMs, deadline, signal }: { timeoutMs: number; deadline: number; signal: AbortSignal | undefined },
-  ): Promise<Lease> {
+  ): Promise<Lease | undefined> {
     // `onAbort` misses an abort between two requests of one call, so nothing would release the grant.
     throwIfAborted(signal)
     let request: number | undefined
     let abort = (): void => {}
     try {
-      const held = await new Promise<Lease>((resolve, reject) => {
+      const held = await new Promise<Lease | undefined>((resolve, reject) => {
         const send = (): number | undefined => {
           try {
             if (this.#ended !== undefined) throw stoppedError(this.#ended)
             const leftMs = timeoutMs === 0 ? 0 : Math.max(1, Math.ceil(deadline - performance.now()))
-            const call = space.startsWith(UPDATE_SPACE) ? 'lockForUpdate' : 'lock'
-            request = callAddon(this.#host.native(), (native) => native[call](full, leftMs))
+            request = callAddon(this.#host.native(), (native) => requestLock(native, space, full, leftMs))
             this.#pending.set(request, { space, key, hasWork, resolve, reject })
           } catch (error) {
             reject(error)
@@ -508,13 +517,15 @@ export class Locks {
       if (held !== undefined) held.step = undefined
     } else if (event.type === 'lockRefused') {
       const pending = this.#pending.get(event.request)
-      pending?.reject(lockRefusedError(pending.key, event, this.#host.name()))
+      if (event.code === MISSING_WRITES) pending?.resolve(undefined)
+      else pending?.reject(lockRefusedError(pending.key, event, this.#host.name()))
     } else if (event.type === 'lockGranted') {
       const pending = this.#pending.get(event.request)
       if (pending === undefined) return
       const held = new Lease(this, pending, event.request, event.token)
       this.#held.set(event.request, held)
       if (held.hasWork) this.#locksWithCallback.add(event.request)
+      if (!held.isInternal) attempt(() => this.#host.native().beginHold(event.request))
       this.#startHeartbeat()
       pending.resolve(held)
     }
@@ -567,6 +578,18 @@ export function checkKey(key: unknown, of: 'lock' | 'claim' | 'task' = 'lock'): 
     'ERR_HEARSAY_KEY',
     `a ${of}'s ${what} must have 1..${KEY_BYTES_MAX} bytes, got ${bytes}`,
   )
+}
+
+/** Updates and claims query a quorum under their locks, so they need no writes of earlier holders. */
+function requestLock(native: NativeCluster, space: string, full: string, timeoutMs: number): number {
+  if (space.startsWith(UPDATE_SPACE)) return native.lockForUpdate(full, timeoutMs)
+  return native.lock(full, timeoutMs, space.startsWith(CLAIM_SPACE))
+}
+
+function missingWritesError(key: string): HearsayError {
+  const cause = 'the writes of an earlier holder have not reached this member'
+  const remedy = 'try again, and check that the members reach each other over UDP and TCP'
+  return new HearsayError('ERR_HEARSAY_TIMEOUT', `no lock '${key}': ${cause}; ${remedy}`)
 }
 
 function lockLostError(key: string, cause?: unknown): HearsayError {

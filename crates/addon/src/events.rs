@@ -296,6 +296,8 @@ impl EventQueue {
                                    failover of the lock coordinator; try again";
                         ("ERR_HEARSAY_TIMEOUT", why.to_owned())
                     }
+                    // `MISSING_WRITES` in `ts/coordination/lock.ts`, which repeats the request.
+                    LockRefusal::MissingWrites => ("MISSING_WRITES", String::new()),
                     LockRefusal::NoQuorum(missing) => ("ERR_HEARSAY_NO_QUORUM", missing),
                     LockRefusal::Full => {
                         ("ERR_HEARSAY_BUSY", "the lock coordinator has too many requests".to_owned())

@@ -1,6 +1,7 @@
 //! The methods of [`NativeCluster`] for distributed locks.
 
 use hearsay_locks::types::{Presence, key_of};
+use hearsay_proto::Gossip;
 use napi_derive::napi;
 
 use crate::cluster::NativeCluster;
@@ -30,15 +31,22 @@ pub struct NativeVoter {
 #[napi]
 impl NativeCluster {
     /// Requests a lock and returns the request number. The `LockGranted` or `LockRefused` event with that
-    /// number follows.
+    /// number follows. With `skips_writes`, the holder neither waits for writes nor passes them on.
     #[napi]
-    pub fn lock(&self, key: String, timeout_ms: f64) -> Result<f64, JsError> {
+    pub fn lock(&self, key: String, timeout_ms: f64, skips_writes: Option<bool>) -> Result<f64, JsError> {
+        let lock = if skips_writes == Some(true) { Gossip::lock_without_writes } else { Gossip::lock };
         let request = self.update(|gossip, now| {
-            let request = gossip.lock(now, key_of(key.as_bytes()), millis(timeout_ms));
+            let request = lock(gossip, now, key_of(key.as_bytes()), millis(timeout_ms));
             // Add the name under the engine's lock, so that the grant cannot come first.
             request.inspect(|request| self.lock_list().add(*request, key))
         })?;
         Ok(self.handle()?.checked(request).map_err(js_error)? as f64)
+    }
+
+    /// Reports that JavaScript has received the grant. The next holder waits only for the writes from now on.
+    #[napi]
+    pub fn begin_hold(&self, request: f64) -> Result<(), JsError> {
+        self.update(|gossip, _| gossip.begin_hold(request as u64))
     }
 
     /// Releases a lock, or cancels the request for it.

@@ -15,9 +15,10 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
     AckFlags, AnswerStatus, Beat, Cluster, Compared, CoverageRow, CoverageRows, DiffItem, Directories, Field,
-    ForcedTerm, Framing, GapReport, Header, LastVoter, Limits, ListRange, ListTag, LoopStatus, LostProcess,
-    Message, Page, PolledKey, ProcessRecord, QuorumReport, RelayGroup, Roots, SavedTerm, SavedVoter,
-    SavedVoters, Span, Survivors, VoterRecord, WalkItem, append_to_batch, begin, encode_message,
+    ForcedTerm, Framing, GapReport, Header, KeyVersion, LastVoter, Limits, ListRange, ListTag, LogId,
+    LogReport, LogScope, LoopStatus, LostProcess, Message, Page, PolledKey, ProcessRecord, QuorumReport,
+    RelayGroup, Required, Roots, SavedTerm, SavedVoter, SavedVoters, Span, Survivors, VoterRecord, WalkItem,
+    WriteList, WriteRow, append_to_batch, begin, encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -135,6 +136,11 @@ made! {
         let kind = maker.pick(MESSAGES);
         maker.valid(kind)
     };
+    LogScope: |maker| {
+        let lock = LogScope::Lock(maker.any());
+        maker.pick([LogScope::Own, LogScope::AllLocks, lock])
+    };
+    Required: |maker| if maker.one_in(3) { Required::Log(maker.any()) } else { Required::Write(maker.any()) };
     Box<LockMessage>: |maker| {
         let body = maker.pick(LOCKS)(maker);
         Box::new(LockMessage { group: 1 + maker.time(), term: 1 + maker.time(), body })
@@ -146,6 +152,11 @@ made_of! {
     Version { stamp, writer }
     GapReport { is_stale, is_partial, term }
     PolledKey { key_hash, version, tag }
+    KeyVersion { key_hash, version }
+    LogId { owner, scope }
+    LogReport { until, is_for_all_locks }
+    WriteRow { position, left_ms, member, required }
+    WriteList { log, after, until, rows }
     Accuser { id, phi64 }
     Claim { id, incarnation, liveness, accusers }
     Profile { name, generation, id, revision, address, tags }
@@ -190,7 +201,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 68] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 76] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -313,6 +324,14 @@ const MESSAGES: [fn(&mut Maker) -> Message; 68] = [
         Message::PartialList { skips_offers, skips_wants, seq: m.any(), settled: m.any(), ranges: m.any() }
     },
     |m| Message::Locks(m.any()),
+    |m| Message::LocksAfter { lists: m.any(), message: m.any() },
+    |m| Message::WritesPoll { is_long: m.any(), log: m.any(), after: m.any(), until: m.any() },
+    |m| Message::Writes(Box::new(m.any())),
+    |m| Message::WritesWant { is_stalled: m.any(), versions: m.any() },
+    |m| Message::WritesRecord(m.any()),
+    |m| Message::WritesAbsent(m.any()),
+    |m| Message::WritesReport(m.any()),
+    |m| Message::WritesCopied(m.any()),
 ];
 
 /// Most kinds of messages about locks.

@@ -56,6 +56,11 @@ impl Coordinator {
         self.locks.get(key)?.holder.as_ref()
     }
 
+    pub fn granted_key(&self, member: MemberId, request: u64) -> Option<LockKey> {
+        let key = *self.sessions.get(&member)?.requests.get(&request)?;
+        self.holder(&key)?.is(member, request).then_some(key)
+    }
+
     /// Sets or clears the holder of a lock, and updates the request checksums of the old and the new holder.
     pub(super) fn set_holder(&mut self, key: LockKey, holder: Option<Holder>) {
         let Some(lock) = self.locks.get_mut(&key) else { return };

@@ -211,6 +211,11 @@ impl Locks {
         term.farthest_voter(self.id, &self.round_trips)
     }
 
+    /// The lock that this coordinator has granted to a request of `member`, while that request holds it.
+    pub fn granted_key(&self, member: MemberId, request: u64) -> Option<LockKey> {
+        self.coordinator.as_ref()?.granted_key(member, request)
+    }
+
     pub fn holds_any(&self) -> bool {
         self.client.holds_any_lock()
     }

@@ -41,7 +41,8 @@ impl Gossip {
         let needs_binding = match message {
             Message::Locks(locks) => !matches!(locks.body, Body::Ask { .. } | Body::Term(_) | Body::Known),
             Message::Done { .. } | Message::Answer { .. } | Message::Leaving(_) | Message::Seen(_) => true,
-            Message::EventLoop(_) => true,
+            Message::EventLoop(_) | Message::LocksAfter { .. } | Message::Writes(_) => true,
+            Message::WritesAbsent(_) | Message::WritesCopied(_) => true,
             _ => false,
         };
         let has_noise = |id| self.roster.profile(id).is_some_and(|p| p.revision & HAS_NOISE != 0);

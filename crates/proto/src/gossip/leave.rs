@@ -184,9 +184,9 @@ impl Gossip {
         self.emit(Event::LeaveEnded);
     }
 
-    /// Whether pending responses, messages or the handover prevent the leave from finishing.
+    /// Whether pending responses, messages, the handover or writes under locks prevent the leave from finishing.
     fn has_pending_work(&self) -> bool {
-        self.messenger.is_busy || self.handover.is_pending()
+        self.messenger.is_busy || self.handover.is_pending() || self.awaits_copy_of_writes()
     }
 
     fn announcing_phase(&self, now: Now, until: Mono) -> Leave {

@@ -87,6 +87,7 @@ impl Gossip {
         if source == Source::Rumor(HOP_REQUESTED) {
             self.rumors.handle_response(from, received.rumor);
         }
+        self.handoff.pulls.handle_entry(now.mono, hash.key_hash, entry.version);
         if !self.admit_entry(now, received, &hash) {
             return false;
         }

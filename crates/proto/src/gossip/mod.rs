@@ -202,6 +202,7 @@ pub struct Gossip {
     /// address other than the one it advertises.
     pull_source: Option<(MemberId, SocketAddr)>,
     locking: locks::Locking,
+    handoff: locks::Handoff,
     voters: voters::Voters,
     loopback: loopback::Loopback,
     /// Whether this member has stopped because of a name conflict.
@@ -284,6 +285,7 @@ impl Gossip {
             handover: Handover::new(&config),
             pull_source: None,
             locking: locks::Locking::new(locks),
+            handoff: locks::Handoff::default(),
             voters: voters::Voters::default(),
             loopback: loopback::Loopback::default(),
             conflicted: false,
@@ -315,6 +317,7 @@ impl Gossip {
         self.health.catch_up.deadline() => self.catch_up_timeout(now),
         self.with_view(|view| self.forming.deadline(view, &self.locking.locks))
             => self.with_lock_input(now, Forming::handle_timeout),
+        self.handoff.deadline() => self.handoff_timeout(now),
         self.split_brain_deadline() => self.split_brain_timeout(now),
         self.discards.deadline() => self.log_discards(),
         self.blocked.deadline() => self.blocked_timeout(now),
@@ -454,6 +457,7 @@ impl Gossip {
             .tables()
             .into_iter()
             .chain(self.health.tables())
+            .chain(self.handoff.tables())
             .chain(self.notice_limiter.tables());
         let never_synced =
             ("members never synchronised", self.staleness.never_synced(), self.config.limits.members_max);

@@ -338,8 +338,8 @@ impl Gossip {
     pub(super) fn expedite_for_caller(&mut self, now: Now, message: &Message) {
         match message {
             Message::Poll(ids) => self.relay.expedite_records(now.mono, ids),
-            Message::Reserve { .. } => {}
-            Message::Locks(locks)
+            Message::Reserve { .. } | Message::WritesPoll { .. } | Message::WritesWant { .. } => {}
+            Message::Locks(locks) | Message::LocksAfter { message: locks, .. }
                 if matches!(locks.body, Body::Lock { .. } | Body::Sync { .. } | Body::Grant { .. }) => {}
             _ => return,
         }

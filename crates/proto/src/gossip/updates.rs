@@ -86,7 +86,7 @@ impl Gossip {
     /// # Errors
     /// [`CallError`] if there are too many lock requests or this member has left.
     pub fn lock_for_update(&mut self, now: Now, key: LockKey, timeout: Duration) -> Result<u64, CallError> {
-        let request = self.lock(now, key, timeout)?;
+        let request = self.lock_without_writes(now, key, timeout)?;
         self.updates.track_lock(request);
         Ok(request)
     }

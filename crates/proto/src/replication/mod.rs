@@ -3,6 +3,7 @@
 //! Each module is a component of the engine. It may import `shared` and `algorithms`, but no other component.
 
 pub(crate) mod acks;
+pub(crate) mod handoff;
 pub(crate) mod handover;
 pub mod relay;
 pub mod rumors;

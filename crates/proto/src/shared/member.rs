@@ -101,6 +101,8 @@ pub const IS_FORWARDED: u64 = 1 << 41;
 pub const HAS_NOISE: u64 = 1 << 42;
 /// Capability bit: the member can decode the lock message SILENT (`L13`).
 pub const READS_SILENT: u64 = 1 << 43;
+/// Capability bit: the member passes the writes of lock holders on (`L35`).
+pub const HANDS_OFF_WRITES: u64 = 1 << 44;
 /// Capability bit: the member merges and forwards batches of entries (`T15`).
 pub const TAKES_BATCHES: u64 = 1 << 49;
 /// Capability bit: the member combines the small batches of other writers (`T19`).

@@ -294,7 +294,7 @@ counters! {
         pulls_given_up,
         /// Initial syncs from a member at least 40 ms away, because no nearer one responded.
         pulls_from_far,
-        /// Locks acquired after this member stopped waiting for the writes that it missed in a partition.
+        /// Locks acquired after this member stopped waiting for writes: of a partition, or of a holder that is gone.
         locks_before_catch_up,
     }
 }
@@ -334,7 +334,7 @@ counters! {
 }
 
 /// Message kinds below this number have their own counters. All others count as kind 0.
-pub const KINDS: usize = 105;
+pub const KINDS: usize = 113;
 
 /// How many messages of each kind were sent and received.
 #[derive(Clone, Copy, PartialEq, Debug)]

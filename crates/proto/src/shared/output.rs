@@ -316,6 +316,9 @@ pub enum LockRefusal {
     NoQuorum(String),
     /// The lock coordinator has too many open lock requests.
     Full,
+    /// This member was granted the lock, but has returned it because it lacks writes of earlier holders (`L35`).
+    /// The caller should repeat the request.
+    MissingWrites,
 }
 
 /// The result of `set` or `delete`.

@@ -9,6 +9,7 @@ mod bulk;
 mod capacity;
 mod clocks;
 mod forming;
+mod handoff;
 mod health;
 mod histories;
 mod joining;

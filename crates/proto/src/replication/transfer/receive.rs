@@ -156,6 +156,9 @@ impl Transfer {
             | Message::History { .. }
             | Message::Coverage { .. }
             | Message::Locks(_)
+            | Message::LocksAfter { .. }
+            | Message::Writes(_)
+            | Message::WritesRecord(_)
             | Message::Batch { .. }
             | Message::BatchAck { .. }
             | Message::Repair
@@ -185,7 +188,7 @@ impl Transfer {
         let Some(s) = self.streams.get_mut(&stream) else { return Ok(None) };
         let bytes_max = INCOMPLETE_MESSAGES_MAX * self.parts_bytes_max;
         if s.parts.len() + bytes.len() > self.parts_bytes_max {
-            let is_entry = matches!(kind_name(s.parts.first()), Some("record" | "page"));
+            let is_entry = matches!(kind_name(s.parts.first()), Some("record" | "page" | "writes_record"));
             return Err(if is_entry { PartError::OversizedEntry } else { PartError::OverLimit });
         }
         if kept + bytes.len() > bytes_max {

@@ -14,6 +14,7 @@ use super::event_loop::LoopStatus;
 use super::forms::{Padded, Zeros, name_is_valid};
 use super::gap::GapReport;
 use super::recovery::{Directories, ForcedTerm, QuorumReport, SavedTerm, VoterRecord};
+use super::writes::{KeyVersion, LogId, LogReport, WANTED_WRITES_MAX, WriteList};
 use crate::shared::entry::{Entry, Version};
 use crate::shared::history::Births;
 use crate::shared::member::{Claim, Member, MemberId};
@@ -701,6 +702,32 @@ messages! {
         103 "directories" Directories(report: Box<Directories>),
         /// Rejects a member that advertises loopback, because the member at `remote` runs on another machine (`J12`).
         104 "loopback_rejected" LoopbackRejected { remote: SocketAddr },
+        /// Like LOCKS, and lists the writes that the next holder of the lock must have (`L35`).
+        105 "locks_after" LocksAfter { lists: Vec<WriteList> as U8<2>, message: Box<LockMessage> },
+        /// Requests a part of a log of writes (`L35`); answered by WRITES.
+        106 "writes_poll" WritesPoll {
+            /// The answer may be too long for a datagram.
+            is_long: bool,
+            log: LogId,
+            after: u64 as Varint,
+            until: u64 as Varint,
+        },
+        /// Answers WRITES_POLL.
+        107 "writes" Writes(list: Box<WriteList>),
+        /// Requests these versions or newer ones (`L35`); answered by RECORD, IHAVE, WRITES_RECORD or WRITES_ABSENT.
+        108 "writes_want" WritesWant {
+            /// Earlier requests had no effect, so announcing a large entry is not enough.
+            is_stalled: bool,
+            versions: Vec<KeyVersion> as Rest<WANTED_WRITES_MAX>,
+        },
+        /// Answers WRITES_WANT over a stream.
+        109 "writes_record" WritesRecord(record: Record),
+        /// Answers WRITES_WANT: the sender lacks these versions.
+        110 "writes_absent" WritesAbsent(versions: Vec<KeyVersion> as Rest<WANTED_WRITES_MAX>),
+        /// Requests that the lock coordinator copy the sender's log of writes (`L35`); answered by WRITES_COPIED.
+        111 "writes_report" WritesReport(report: LogReport),
+        /// Answers WRITES_REPORT, once the coordinator has the rows and their entries.
+        112 "writes_copied" WritesCopied(report: LogReport),
     }
 }
 

@@ -18,6 +18,7 @@ mod parts;
 mod recovery;
 #[cfg(test)]
 mod tests;
+mod writes;
 
 pub use hearsay_base::codec::{
     Decode, DecodeError, Field, Form, Layout, Limits, Reader, Rest, Sink, TOPIC_BYTES_MAX,
@@ -34,3 +35,4 @@ pub use message::*;
 pub use page_records::PageRecords;
 pub use parts::tags_are_valid;
 pub use recovery::*;
+pub use writes::*;

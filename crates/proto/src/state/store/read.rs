@@ -42,6 +42,20 @@ impl Store {
         self.pages.get(key_hash).map(|row| row.entry())
     }
 
+    /// Like [`Store::entry_at`], but only if the key and the value have at most `bytes_max` bytes together.
+    pub fn small_entry_at(&self, key_hash: u64, bytes_max: usize) -> Option<Arc<Entry>> {
+        self.pages
+            .get(key_hash)
+            .filter(|row| row.key.len() + row.value().len() <= bytes_max)
+            .map(|row| row.entry())
+    }
+
+    /// The hash of an entry's key, which needs no hashing if that was the last local write.
+    pub fn key_hash_of_write(&self, entry: &Entry) -> u64 {
+        let is_last = self.pages.get(self.last_written_hash).is_some_and(|row| row.key == &*entry.key);
+        if is_last { self.last_written_hash } else { self.hasher.key_hash(&entry.key) }
+    }
+
     /// The entry of a key, unless it is deleted, expired or hidden.
     pub fn get(&self, now: Now, key: &[u8]) -> Option<Arc<Entry>> {
         self.live_row(now, key).map(|row| row.entry())

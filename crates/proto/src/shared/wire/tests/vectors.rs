@@ -290,6 +290,7 @@ fn messages() -> Vec<Message> {
             ranges: vec![ListRange { first: 0, last: 400, tags: Vec::new() }],
         },
     ];
+    messages.extend(handoff_messages(id));
     messages.extend(
         lock_bodies()
             .into_iter()
@@ -314,4 +315,24 @@ fn encoded_messages_match_the_test_vectors() {
         assert!(kinds.contains(&row.number), "there is no example of {}", row.name);
     }
     assert_up_to_date("src/shared/wire/tests/vectors.txt", &found);
+}
+
+fn handoff_messages(member: MemberId) -> [Message; 8] {
+    let write = KeyVersion { key_hash: 1, version: Version { stamp: Stamp(2), writer: member } };
+    let row = |position, required| WriteRow { position, left_ms: 3, member, required };
+    let rows = vec![row(5, Required::Write(write)), row(6, Required::Log(200))];
+    let list =
+        WriteList { log: LogId { owner: member, scope: LogScope::Lock(7) }, after: 4, until: 300, rows };
+    let done = LockMessage { group: 9, term: 8, body: Body::Done { at: 7, request: 6 } };
+    let report = LogReport { until: 300, is_for_all_locks: true };
+    [
+        Message::LocksAfter { lists: vec![list.clone()], message: Box::new(done) },
+        Message::WritesPoll { is_long: true, log: LogId::own(member), after: 4, until: 300 },
+        Message::Writes(Box::new(list)),
+        Message::WritesWant { is_stalled: true, versions: vec![write] },
+        Message::WritesRecord(Record::Entry(Arc::new(entry()))),
+        Message::WritesAbsent(vec![write]),
+        Message::WritesReport(report),
+        Message::WritesCopied(report),
+    ]
 }

@@ -90,6 +90,11 @@ fn faults_just_as_a_term_is_decided_give_no_key_two_holders() {
 }
 
 #[test]
+fn holders_read_the_released_writes_of_earlier_holders() {
+    assert_eq!(failures(Kind::Reads, crate::sweep_sample(0..20, 0..300), None), []);
+}
+
+#[test]
 fn locks_stay_available_through_ordinary_deployments() {
     assert_eq!(failures(Kind::Deployments, 0..8, None), []);
 }

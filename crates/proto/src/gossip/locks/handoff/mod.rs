@@ -1,0 +1,275 @@
+//! Connects the [handoff of writes](crate::replication::handoff) to the locks: adds the writes to releases and
+//! grants, and withholds a grant until this member has them (`L35`).
+
+mod fetch;
+mod report;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hearsay_locks::types::LockKey;
+use hearsay_locks::{Body, LockMessage};
+
+use crate::gossip::Gossip;
+use crate::replication::handoff::{Ledger, OwnWrites, Pulls};
+use crate::shared::budget::{BACKLOG_DELAY_MAX, Class};
+use crate::shared::entry::Entry;
+use crate::shared::member::{HANDS_OFF_WRITES, MemberId};
+use crate::shared::output::{Event, LockRefusal};
+use crate::shared::wire::{KeyVersion, LogId, LogScope, Message, Required, WriteList};
+use crate::tables::{Timed, remove_and_shrink};
+use crate::time::{Mono, Now};
+use report::PendingReport;
+
+/// How long a try-lock waits for the writes of earlier holders.
+const TRY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A lock request that takes part in the handoff.
+struct Request {
+    lock: LogScope,
+    timeout_at: Mono,
+    /// The lists that came with the latest GRANT.
+    lists: Vec<WriteList>,
+}
+
+struct WithheldGrant {
+    token: u64,
+    /// The logs whose writes are needed, and up to which position.
+    logs: Vec<(LogId, u64)>,
+}
+
+#[derive(Default)]
+pub(in crate::gossip) struct Handoff {
+    own: OwnWrites,
+    ledger: Ledger,
+    pub pulls: Pulls,
+    requests: BTreeMap<u64, Request>,
+    /// By request. Due when the request times out.
+    withheld: Timed<u64, WithheldGrant>,
+    coordinator: Option<MemberId>,
+    report: Option<PendingReport>,
+}
+
+fn scope_of(lock: LockKey) -> LogScope {
+    LogScope::Lock(lock as u64)
+}
+
+impl Handoff {
+    pub(super) fn track(&mut self, now: Mono, request: u64, lock: LockKey, timeout: Duration) {
+        let timeout_at = now + if timeout.is_zero() { TRY_LOCK_TIMEOUT } else { timeout };
+        self.requests.insert(request, Request { lock: scope_of(lock), timeout_at, lists: Vec::new() });
+    }
+
+    /// Forgets a request that was refused or has lost its lock. Returns whether its grant was still withheld.
+    pub(super) fn forget(&mut self, request: u64) -> bool {
+        remove_and_shrink(&mut self.requests, &request);
+        self.own.forget_hold(request);
+        self.withheld.remove(&request).is_some()
+    }
+
+    pub fn deadline(&self) -> Mono {
+        let report = self.report.as_ref().map_or(Mono::FAR, |report| report.send_at);
+        let logs = self.own.deadline().min(self.ledger.deadline());
+        logs.min(self.pulls.deadline()).min(self.withheld.deadline()).min(report)
+    }
+
+    /// The name, length and limit of each log, for audits.
+    pub fn tables(&self) -> [(&'static str, usize, usize); 2] {
+        [self.own.size(), self.ledger.size()]
+    }
+}
+
+impl Gossip {
+    /// Reports that the application has learned of this grant only now, so that the next holder does not wait for
+    /// its earlier writes.
+    pub fn begin_hold(&mut self, request: u64) {
+        if self.handoff.own.is_held(request) {
+            self.handoff.own.begin_hold(request);
+        }
+    }
+
+    pub(in crate::gossip) fn record_write_under_locks(&mut self, now: Now, entry: &Entry) {
+        if self.handoff.own.holds_any() {
+            let write = KeyVersion { key_hash: self.store.key_hash_of_write(entry), version: entry.version };
+            self.handoff.own.record_write(now.mono, self.roster.my_id(), write);
+        }
+    }
+
+    fn hands_off_writes(&self, id: MemberId) -> bool {
+        self.roster.profile(id).is_some_and(|profile| profile.revision & HANDS_OFF_WRITES != 0)
+    }
+
+    fn coordinates_handoff(&self) -> bool {
+        self.handoff.coordinator == Some(self.roster.my_id())
+    }
+
+    /// Passes on the writes under a lock. Call it before the locks release that lock.
+    pub(super) fn release_writes(&mut self, now: Now, request: u64) {
+        let lock = self.handoff.requests.get(&request).map(|request| request.lock);
+        let release =
+            lock.and_then(|lock| self.handoff.own.release(now.mono, self.roster.my_id(), request, lock));
+        self.handoff.forget(request);
+        match release {
+            Some(release) if self.coordinates_handoff() => self.record_release(now, &release),
+            Some(release) => self.handoff.own.await_confirmation(now.mono, request, release),
+            None => {}
+        }
+    }
+
+    /// Passes on the writes under all locks, and has the coordinator copy them, because this member leaves.
+    pub(super) fn release_writes_for_leave(&mut self, now: Now) {
+        for request in self.handoff.own.held_requests() {
+            self.release_writes(now, request);
+        }
+        self.report_log(now, false);
+    }
+
+    fn record_release(&mut self, now: Now, release: &WriteList) {
+        let me = self.roster.my_id();
+        self.handoff.ledger.record_release(now.mono, me, release);
+        for row in release.rows.iter().filter(|row| row.member != me) {
+            if let Required::Log(until) = row.required {
+                self.handoff.pulls.begin(now.mono, LogId::own(row.member), until);
+            }
+        }
+    }
+
+    /// Sends a message of the locks, with the writes that the next holder needs.
+    pub(super) fn send_with_writes(&mut self, now: Now, to: MemberId, message: LockMessage) {
+        let message = self.attach_writes(now, to, message);
+        let entries = self.attached_entries(to, &message);
+        self.post_or_stream(now, to, message, Class::Detector);
+        for entry in entries {
+            self.post(to, entry, Class::Entries);
+        }
+    }
+
+    fn attach_writes(&mut self, now: Now, to: MemberId, message: LockMessage) -> Message {
+        let mut lists = match message.body {
+            Body::Done { request, .. } => {
+                Vec::from_iter(self.handoff.own.unconfirmed_release(request).cloned())
+            }
+            Body::Sync { .. } | Body::Handover(..) => Vec::from_iter(self.release_of_all_locks(now)),
+            Body::Grant { request, .. } => {
+                self.locking.locks.granted_key(to, request).map_or(Vec::new(), |lock| {
+                    self.handoff.ledger.lists_for_grant(now.mono, self.roster.my_id(), scope_of(lock))
+                })
+            }
+            _ => Vec::new(),
+        };
+        lists.retain(|_| self.hands_off_writes(to));
+        let message = Box::new(message);
+        if lists.is_empty() { Message::Locks(message) } else { Message::LocksAfter { lists, message } }
+    }
+
+    /// Records the writes that accompany a message of the locks, and then handles that message.
+    pub(in crate::gossip) fn handle_locks_after(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        lists: Vec<WriteList>,
+        message: LockMessage,
+    ) {
+        let is_from_coordinator = self.locks_term().is_some_and(|term| term.coordinator == from);
+        match message.body {
+            Body::Ended { request } if is_from_coordinator => self.handoff.own.confirm(request),
+            Body::Grant { request, .. } if is_from_coordinator => {
+                self.handoff.requests.entry(request).and_modify(|request| request.lists = lists);
+            }
+            Body::Done { .. } | Body::Sync { .. } | Body::Handover(..) => {
+                for release in lists.iter().filter(|list| list.log.scope != LogScope::Own) {
+                    self.record_release(now, release);
+                }
+            }
+            _ => {}
+        }
+        self.handle_locks(now, from, message);
+    }
+
+    /// Reports an expired lease. If the grant was still withheld, the application only learns that it has no lock.
+    pub(super) fn report_lost_lock(&mut self, request: u64) {
+        let refused = Event::LockRefused { request, why: LockRefusal::MissingWrites };
+        let event = if self.handoff.forget(request) { refused } else { Event::LockLost { request } };
+        self.emit(event);
+    }
+
+    /// Reports a grant to the application, now or when the writes of earlier holders have arrived.
+    pub(super) fn grant_after_writes(&mut self, now: Now, request: u64, token: u64) {
+        let Some(known) = self.handoff.requests.get_mut(&request) else {
+            return self.emit(Event::LockGranted { request, token });
+        };
+        let (lock, timeout_at, received) = (known.lock, known.timeout_at, std::mem::take(&mut known.lists));
+        let mut lists =
+            if self.coordinates_handoff() { self.lists_for_own_grant(now, lock) } else { received };
+        lists.retain(|list| !self.handoff.pulls.has(list.log, list.until));
+        if lists.is_empty() {
+            return self.announce_grant(request, token);
+        }
+        let logs = lists.iter().map(|list| (list.log, list.until)).collect();
+        self.handoff.withheld.insert(request, timeout_at, WithheldGrant { token, logs });
+        self.with_pulls(now, |pulls, cx| {
+            for list in &lists {
+                pulls.begin(now.mono, list.log, list.until);
+                pulls.handle_list(cx, list);
+            }
+        });
+        self.advance_pulls(now);
+    }
+
+    /// The coordinator cannot poll itself, so it takes all rows that it has not read yet.
+    fn lists_for_own_grant(&self, now: Now, lock: LogScope) -> Vec<WriteList> {
+        let Handoff { ledger, pulls, .. } = &self.handoff;
+        let unread = |tail: WriteList| {
+            ledger.list(now.mono, tail.log, (pulls.complete_until(tail.log), tail.until), usize::MAX)
+        };
+        ledger.lists_for_grant(now.mono, self.roster.my_id(), lock).into_iter().map(unread).collect()
+    }
+
+    fn announce_grant(&mut self, request: u64, token: u64) {
+        self.handoff.withheld.remove(&request);
+        self.handoff.own.begin_hold(request);
+        self.emit(Event::LockGranted { request, token });
+    }
+
+    /// Continues the pulls, and announces or refuses the withheld grants whose pulls have finished.
+    fn advance_pulls(&mut self, now: Now) {
+        if !self.with_pulls(now, Pulls::advance) {
+            return;
+        }
+        let Handoff { pulls, withheld, .. } = &self.handoff;
+        let outcome = |(request, grant): (&u64, &WithheldGrant)| {
+            let mut lacking = grant.logs.iter().filter(|(log, until)| !pulls.has(*log, *until)).peekable();
+            let token = lacking.peek().is_none().then_some(grant.token);
+            (token.is_some() || lacking.any(|(log, _)| !pulls.is_running(*log))).then_some((*request, token))
+        };
+        for (request, token) in Vec::from_iter(withheld.iter().filter_map(outcome)) {
+            match token.filter(|_| self.holds_lock(now, request)) {
+                Some(token) => self.announce_grant(request, token),
+                None => self.refuse_withheld_grant(now, request),
+            }
+        }
+    }
+
+    /// Returns a lock to the coordinator, so that a member that cannot get the writes blocks no other caller.
+    fn refuse_withheld_grant(&mut self, now: Now, request: u64) {
+        self.unlock(now, request);
+        self.emit(Event::LockRefused { request, why: LockRefusal::MissingWrites });
+    }
+
+    pub(in crate::gossip) fn handoff_timeout(&mut self, now: Now) {
+        self.advance_pulls(now);
+        while let Some(request) = self.handoff.withheld.next_due(now.mono) {
+            self.refuse_withheld_grant(now, request);
+        }
+        self.send_due_report(now);
+        if self.handoff.own.deadline() <= now.mono {
+            let is_backlogged =
+                self.backlog_age(now) > BACKLOG_DELAY_MAX || self.transfer.is_backlogged(now.mono);
+            self.handoff.own.trim(now.mono, is_backlogged);
+        }
+        if self.handoff.ledger.deadline() <= now.mono {
+            self.handoff.ledger.trim(now.mono);
+        }
+        self.handoff.pulls.trim(now.mono);
+    }
+}

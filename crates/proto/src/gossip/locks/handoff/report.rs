@@ -1,0 +1,122 @@
+//! Has the coordinator copy this member's log of writes: after a failover, and before a leave (`L35`).
+
+use crate::gossip::Gossip;
+use crate::replication::handoff::{OwnWrites, Pulls};
+use crate::shared::budget::Class;
+use crate::shared::member::MemberId;
+use crate::shared::wire::{LogId, LogReport, Message, WriteList};
+use crate::time::{Mono, Now};
+
+/// The interval between two reports doubles this many times.
+const DOUBLINGS_MAX: u32 = 4;
+/// A leave continues without the copy after this many reports in a row that led to no request: 1.3 s on a LAN.
+const UNANSWERED_REPORTS_MAX: u32 = 8;
+
+/// A report that is repeated until the coordinator has the copy.
+pub(super) struct PendingReport {
+    report: LogReport,
+    unanswered: u32,
+    pub(super) send_at: Mono,
+}
+
+impl Gossip {
+    /// Notices a change of the coordinator. Call it before any message or event of the locks is taken.
+    pub(in crate::gossip::locks) fn follow_coordinator(&mut self, now: Now) {
+        let coordinator = self.locks_term().map(|term| term.coordinator);
+        if coordinator == self.handoff.coordinator {
+            return;
+        }
+        self.handoff.coordinator = coordinator;
+        // Only the previous coordinator could list what these grants need.
+        for request in Vec::from_iter(self.handoff.withheld.iter().map(|(request, _)| *request)) {
+            self.refuse_withheld_grant(now, request);
+        }
+        if self.coordinates_handoff() {
+            // This member has not copied the logs that it read earlier.
+            self.handoff.pulls = Pulls::default();
+        } else {
+            self.handoff.own.inherit(self.handoff.ledger.take_writes());
+        }
+        self.report_log(now, true);
+    }
+
+    /// Starts to report this member's released writes, if it has any.
+    pub(super) fn report_log(&mut self, now: Now, is_for_all_locks: bool) {
+        let earlier = self.handoff.report.take().map(|pending| pending.report);
+        let is_for_all_locks = is_for_all_locks || earlier.is_some_and(|report| report.is_for_all_locks);
+        let Some(until) = self.handoff.own.released_until() else { return };
+        let report = LogReport { until, is_for_all_locks };
+        if self.coordinates_handoff() {
+            self.record_report(now, self.roster.my_id(), report);
+            self.handoff.own.confirm_until(until);
+        } else {
+            self.handoff.report = Some(PendingReport { report, unanswered: 0, send_at: now.mono });
+        }
+    }
+
+    /// What accompanies a SYNC or HANDOVER. Both free locks without naming them, and can overtake the report.
+    pub(super) fn release_of_all_locks(&mut self, now: Now) -> Option<WriteList> {
+        if self.handoff.own.has_unconfirmed_releases() {
+            self.report_log(now, true);
+        }
+        let report = self.handoff.report.as_ref()?.report;
+        let release = || OwnWrites::release_of_all_locks(now.mono, self.roster.my_id(), report.until);
+        report.is_for_all_locks.then(release)
+    }
+
+    pub(super) fn send_due_report(&mut self, now: Now) {
+        let Some(mut pending) = self.handoff.report.take_if(|pending| pending.send_at <= now.mono) else {
+            return;
+        };
+        if self.handoff.own.released_until().is_none() {
+            return;
+        }
+        let wait = self.detector.response_wait(self.handoff.coordinator);
+        pending.send_at = now.mono + wait * (1 << pending.unanswered.min(DOUBLINGS_MAX));
+        pending.unanswered = pending.unanswered.saturating_add(1);
+        if let Some(coordinator) = self.handoff.coordinator.filter(|id| self.hands_off_writes(*id)) {
+            self.post(coordinator, Message::WritesReport(pending.report), Class::Detector);
+        }
+        self.handoff.report = Some(pending);
+    }
+
+    fn record_report(&mut self, now: Now, member: MemberId, report: LogReport) {
+        if report.is_for_all_locks {
+            self.record_release(now, &OwnWrites::release_of_all_locks(now.mono, member, report.until));
+        }
+    }
+
+    pub(in crate::gossip) fn handle_writes_report(&mut self, now: Now, from: MemberId, report: LogReport) {
+        if !self.coordinates_handoff() {
+            return;
+        }
+        self.record_report(now, from, report);
+        self.handoff.pulls.begin(now.mono, LogId::own(from), report.until);
+        if self.handoff.pulls.has(LogId::own(from), report.until) {
+            self.post(from, Message::WritesCopied(report), Class::Detector);
+        }
+    }
+
+    pub(in crate::gossip) fn handle_writes_copied(&mut self, from: MemberId, report: LogReport) {
+        if self.handoff.coordinator == Some(from) {
+            self.handoff.report.take_if(|pending| pending.report == report);
+            if report.is_for_all_locks {
+                self.handoff.own.confirm_until(report.until);
+            }
+        }
+    }
+
+    /// Records that a peer has requested rows or entries. If it is the coordinator, the copy is under way.
+    pub(super) fn record_copy_progress(&mut self, from: MemberId) {
+        if let Some(pending) = self.handoff.report.as_mut().filter(|_| self.handoff.coordinator == Some(from))
+        {
+            pending.unanswered = 0;
+        }
+    }
+
+    /// Whether a leaving member must keep running, because the coordinator is still copying its writes.
+    pub(in crate::gossip) fn awaits_copy_of_writes(&self) -> bool {
+        self.handoff.report.as_ref().is_some_and(|pending| pending.unanswered < UNANSWERED_REPORTS_MAX)
+            && self.handoff.coordinator.is_some_and(|id| self.roster.is_live(id) && self.hands_off_writes(id))
+    }
+}

@@ -1,0 +1,355 @@
+//! Tests that the holder of a lock has the writes of the earlier holders (`L35`).
+
+use std::time::Duration;
+
+use super::network::{World, config};
+use crate::Config;
+use crate::shared::config::Style;
+use crate::shared::member::{HANDS_OFF_WRITES, HAS_LOCKS, Tags};
+use crate::shared::output::{Event, LockRefusal};
+use crate::shared::wire::{Message, kind_name};
+
+const LOCK: u128 = 7;
+const STYLES: [Style; 5] = [Style::Tree, Style::PushPull, Style::Push, Style::LazyPush, Style::Pull];
+/// Too short for anything but a few round trips: no retry, and no round of gossip.
+const PROMPT: Duration = Duration::from_millis(19);
+
+fn ms(n: u64) -> Duration {
+    Duration::from_millis(n)
+}
+
+/// Members that have all held a lock, of which the first is the coordinator. `edit` changes each configuration.
+fn cluster_with(count: usize, style: Style, edit: impl Fn(usize, &mut Config)) -> World {
+    let mut world = World::new();
+    for host in 0..count {
+        let mut config = config();
+        config.gossip.style = style;
+        edit(host, &mut config);
+        world.add_with(config, &format!("m{host}"), Tags::new(), 0);
+        world.command(host, |g, _| g.add_capabilities(HAS_LOCKS));
+        if host > 0 {
+            world.join(host, 0);
+        }
+    }
+    world.pass(ms(8_000));
+    for pause in [5_000, 10] {
+        (0..count).for_each(|host| _ = with_lock(&mut world, host, |_| ()));
+        world.pass(ms(pause));
+    }
+    assert_eq!(world.hosts[0].gossip.locks_term().unwrap().coordinator, world.id(0));
+    world
+}
+
+/// Five members. Pull gossip is the slowest style, so only the handoff can deliver a write in time.
+fn cluster() -> World {
+    cluster_with(5, Style::Pull, |_, _| ())
+}
+
+fn request(world: &mut World, host: usize, lock: u128) -> u64 {
+    world.hosts[host].events.clear();
+    world.command(host, |g, now| g.lock(now, lock, ms(30_000))).unwrap()
+}
+
+/// Waits for the answer to a request, and returns the refusal if it is one.
+fn await_answer(world: &mut World, host: usize, wanted: u64) -> Option<LockRefusal> {
+    let answer = |world: &World| {
+        world.hosts[host].events.iter().find_map(|event| match event {
+            Event::LockGranted { request, .. } if *request == wanted => Some(None),
+            Event::LockRefused { request, why } if *request == wanted => Some(Some(why.clone())),
+            _ => None,
+        })
+    };
+    while answer(world).is_none() {
+        world.pass(ms(1));
+    }
+    answer(world).unwrap()
+}
+
+fn acquire(world: &mut World, host: usize, lock: u128) -> u64 {
+    let request = request(world, host, lock);
+    assert_eq!(await_answer(world, host, request), None);
+    request
+}
+
+fn release(world: &mut World, host: usize, request: u64) {
+    world.command(host, |g, now| g.unlock(now, request));
+}
+
+/// Runs `work` under the lock, and returns how long the grant took.
+fn with_lock(world: &mut World, host: usize, work: impl FnOnce(&mut World)) -> Duration {
+    let began = world.mono;
+    let request = acquire(world, host, LOCK);
+    let took = world.mono.since(began);
+    work(world);
+    release(world, host, request);
+    took
+}
+
+/// Sets `count` keys to values of `bytes` bytes that each equal `number`.
+fn write(world: &mut World, host: usize, count: usize, number: u8, bytes: usize) {
+    world.command(host, |g, now| {
+        for n in 0..count {
+            g.set(now, format!("k{n}").as_bytes(), vec![number; bytes].into(), None).unwrap();
+        }
+    });
+}
+
+/// How many of the first `count` keys have the value `number`. A missing key has the value 0.
+fn found(world: &mut World, host: usize, count: usize, number: u8) -> usize {
+    world.command(host, |g, now| {
+        let read = |n: &usize| g.value(now, format!("k{n}").as_bytes()).map_or(0, |value| value[0]);
+        (0..count).filter(|n| read(n) == number).count()
+    })
+}
+
+/// Takes the lock, checks that `count` keys have the value `number`, and returns how long the grant took.
+fn expect_under_lock(world: &mut World, host: usize, count: usize, number: u8) -> Duration {
+    with_lock(world, host, |world| assert_eq!(found(world, host, count, number), count, "host {host}"))
+}
+
+/// The number of messages of the handoff that all members have sent.
+fn handoff_messages(world: &World) -> u64 {
+    let is_of_handoff =
+        |kind: usize| kind_name(kind).is_some_and(|name| name == "locks_after" || name.starts_with("writes"));
+    let counts = world.hosts.iter().flat_map(|host| host.gossip.messages.sent.into_iter().enumerate());
+    counts.filter(|(kind, _)| is_of_handoff(*kind)).map(|(_, count)| count).sum()
+}
+
+/// Random members take 60 turns, in which they write, delete or only read. Returns the number of outdated reads.
+fn outdated_reads(world: &mut World, hosts: &[usize], keys: usize, bytes: usize) -> usize {
+    let (mut last, mut outdated) = (0, 0);
+    for turn in 1..=60 {
+        let host = hosts[world.rng.below(hosts.len())];
+        with_lock(world, host, |world| {
+            outdated += keys - found(world, host, keys, last);
+            if turn % 10 == 0 {
+                (0..keys).for_each(|n| {
+                    _ = world.command(host, |g, now| g.delete(now, format!("k{n}").as_bytes()))
+                });
+                last = 0;
+            } else if turn % 3 != 0 {
+                write(world, host, keys, turn, bytes);
+                last = turn;
+            }
+        });
+        let pause = [0, 0, 0, 3, 50, 300][world.rng.below(6)];
+        world.pass(ms(pause));
+    }
+    outdated
+}
+
+#[test]
+fn slow_each_holder_reads_the_last_writes_in_every_style() {
+    for style in STYLES {
+        let mut world = cluster_with(5, style, |_, _| ());
+        for (keys, bytes, loss) in [(1, 8, 0.0), (1, 2_000, 0.0), (30, 8, 0.0), (1, 8, 0.1), (30, 2_000, 0.1)]
+        {
+            world.loss = loss;
+            let outdated = outdated_reads(&mut world, &[0, 1, 2, 3, 4], keys, bytes);
+            assert_eq!(outdated, 0, "{style:?}, {keys} keys of {bytes} B, loss {loss}");
+        }
+    }
+}
+
+#[test]
+fn slow_thirty_members_at_150_ms_read_the_last_writes() {
+    let mut world = cluster_with(30, Style::Tree, |_, _| ());
+    (world.datagram_delay, world.frame_delay) = (ms(75), ms(75));
+    assert_eq!(outdated_reads(&mut world, &Vec::from_iter(0..30), 20, 8), 0);
+}
+
+#[test]
+fn a_member_without_the_capability_gets_locks_and_does_not_disturb_the_others() {
+    let without_capability = |host| {
+        let mut world = cluster();
+        world.command(host, |g, now| {
+            g.update_profile(now, |profile| profile.revision &= !HANDS_OFF_WRITES);
+        });
+        world.pass(ms(3_000));
+        world
+    };
+    let mut world = without_capability(1);
+    with_lock(&mut world, 2, |world| write(world, 2, 1, 1, 2_000));
+    with_lock(&mut world, 1, |world| assert_eq!(found(world, 1, 1, 1), 0));
+    expect_under_lock(&mut world, 3, 1, 1);
+    let mut world = without_capability(0);
+    with_lock(&mut world, 2, |world| write(world, 2, 1, 1, 2_000));
+    with_lock(&mut world, 3, |_| ());
+    assert_eq!(handoff_messages(&world), 0);
+}
+
+#[test]
+fn writes_outside_a_hold_cost_no_message() {
+    let mut world = cluster();
+    write(&mut world, 1, 100, 1, 8);
+    let held = acquire(&mut world, 1, LOCK);
+    write(&mut world, 1, 100, 2, 8);
+    world.command(1, |g, _| g.begin_hold(held));
+    release(&mut world, 1, held);
+    let held = world.command(1, |g, now| g.lock_without_writes(now, LOCK, ms(1_000))).unwrap();
+    await_answer(&mut world, 1, held);
+    write(&mut world, 1, 100, 3, 8);
+    release(&mut world, 1, held);
+    with_lock(&mut world, 2, |_| ());
+    assert_eq!(handoff_messages(&world), 0);
+}
+
+#[test]
+fn a_small_write_travels_with_the_lock_and_outlives_its_writer() {
+    let mut world = cluster();
+    with_lock(&mut world, 1, |world| write(world, 1, 1, 1, 8));
+    world.hosts[1].up = false;
+    assert!(expect_under_lock(&mut world, 2, 1, 1) <= ms(2));
+    assert_eq!(handoff_messages(&world), 2, "the release and the grant");
+}
+
+#[test]
+fn the_coordinator_serves_many_writes_of_a_lost_host() {
+    let mut world = cluster();
+    with_lock(&mut world, 1, |world| write(world, 1, 100, 1, 8));
+    world.pass(PROMPT);
+    world.hosts[1].up = false;
+    assert!(expect_under_lock(&mut world, 2, 100, 1) < ms(200));
+}
+
+#[test]
+fn slow_very_many_and_very_large_writes_are_passed_on() {
+    for (count, bytes) in [(10_000, 100), (3, 1_000_000)] {
+        let mut world = cluster_with(3, Style::Tree, |_, _| ());
+        with_lock(&mut world, 1, |world| write(world, 1, count, 1, bytes));
+        expect_under_lock(&mut world, 2, count, 1);
+    }
+}
+
+#[test]
+fn a_large_write_does_not_wait_for_a_lost_host_that_announced_it() {
+    let mut world = cluster();
+    // This opens the stream from 2 to 4.
+    with_lock(&mut world, 4, |world| write(world, 4, 1, 1, 100_000));
+    expect_under_lock(&mut world, 2, 1, 1);
+    world.hosts[4].up = false;
+    with_lock(&mut world, 1, |world| write(world, 1, 1, 2, 100_000));
+    let id = world.command(1, |g, now| g.store.rumor_of(&g.get(now, b"k0").unwrap()));
+    let announcement = Message::IHave { repair: false, large: true, ids: vec![id] };
+    world.inject(2, world.id(4), world.hosts[4].address, &[announcement]);
+    assert!(expect_under_lock(&mut world, 2, 1, 2) < ms(500));
+}
+
+#[test]
+fn without_streams_small_writes_are_passed_on_and_a_large_one_refuses_the_lock() {
+    let mut world = cluster();
+    world.frame_delay = ms(3_600_000);
+    with_lock(&mut world, 1, |world| write(world, 1, 500, 1, 8));
+    expect_under_lock(&mut world, 2, 500, 1);
+    with_lock(&mut world, 1, |world| write(world, 1, 1, 2, 2_000));
+    let refused = request(&mut world, 2, LOCK);
+    assert_eq!(await_answer(&mut world, 2, refused), Some(LockRefusal::MissingWrites));
+    assert!(expect_under_lock(&mut world, 1, 1, 2) < PROMPT, "the refused caller has returned the lock");
+}
+
+#[test]
+fn a_full_member_gets_the_lock_without_the_writes_that_it_rejects() {
+    let mut world = cluster_with(3, Style::Pull, |host, config| {
+        if host == 0 {
+            config.limits.store_bytes_max = 20_000;
+        }
+    });
+    with_lock(&mut world, 1, |world| write(world, 1, 100, 1, 500));
+    assert!(with_lock(&mut world, 0, |world| assert!(found(world, 0, 100, 1) < 100)) < ms(500));
+    expect_under_lock(&mut world, 2, 100, 1);
+}
+
+#[test]
+fn a_write_that_is_lost_with_its_host_delays_only_its_lock_and_only_until_the_death() {
+    let mut world = cluster();
+    with_lock(&mut world, 1, |world| write(world, 1, 1, 1, 2_000));
+    world.hosts[1].up = false;
+    let began = world.mono;
+    acquire(&mut world, 3, LOCK + 1);
+    assert!(world.mono.since(began) < PROMPT);
+    let impatient = world.command(3, |g, now| g.lock(now, LOCK, ms(300))).unwrap();
+    assert_eq!(await_answer(&mut world, 3, impatient), Some(LockRefusal::MissingWrites));
+    world.pass(ms(3_000));
+    expect_under_lock(&mut world, 2, 1, 0);
+    assert!(!world.hosts[2].gossip.roster.is_live(world.id(1)));
+    assert_eq!(world.hosts[2].gossip.join.metrics.locks_before_catch_up, 1);
+    assert!(expect_under_lock(&mut world, 2, 1, 0) < PROMPT);
+}
+
+#[test]
+fn slow_the_next_holder_has_the_writes_of_a_member_that_has_left() {
+    for (leaver, releases, count) in
+        [0, 1].into_iter().flat_map(|l| [(l, true, 2), (l, true, 40), (l, false, 40)])
+    {
+        for is_waiting in [true, false] {
+            let mut world = cluster();
+            let held = acquire(&mut world, leaver, LOCK);
+            let waiting = is_waiting.then(|| request(&mut world, 3, LOCK));
+            world.pass(ms(100));
+            write(&mut world, leaver, count, 1, 2_000);
+            if releases {
+                release(&mut world, leaver, held);
+            }
+            world.command(leaver, |g, now| g.leave(now, ms(3_000)));
+            if let Some(waiting) = waiting
+                && await_answer(&mut world, 3, waiting).is_none()
+            {
+                assert_eq!(found(&mut world, 3, count, 1), count, "{leaver}, {releases}, {count}");
+                release(&mut world, 3, waiting);
+            }
+            world.run_until(ms(2_000), |world| world.hosts[leaver].gossip.has_left());
+            world.hosts[leaver].up = false;
+            expect_under_lock(&mut world, 4, count, 1);
+        }
+    }
+}
+
+#[test]
+fn slow_a_release_outlives_its_coordinator() {
+    for (releaser, next, leaves) in [(1, 2, true), (2, 3, true), (4, 1, true), (1, 2, false), (3, 4, false)] {
+        let mut world = cluster();
+        // Without streams, the write cannot arrive.
+        world.frame_delay = ms(3_600_000);
+        with_lock(&mut world, releaser, |world| write(world, releaser, 1, 1, 2_000));
+        world.pass(ms(3));
+        if leaves {
+            world.command(0, |g, now| g.leave(now, ms(3_000)));
+        } else {
+            world.hosts[0].up = false;
+        }
+        let old = world.id(0);
+        let is_replaced = |world: &World| world.hosts[next].gossip.locks_term().unwrap().coordinator != old;
+        world.run_until(ms(9_000), is_replaced);
+        let refused = request(&mut world, next, LOCK);
+        assert_eq!(await_answer(&mut world, next, refused), Some(LockRefusal::MissingWrites), "{releaser}");
+    }
+}
+
+#[test]
+fn slow_a_thousand_locks_of_a_busy_holder_share_one_list_which_expires() {
+    let mut world = cluster_with(3, Style::Tree, |_, _| ());
+    let take_all = |world: &mut World, host| {
+        let requests = Vec::from_iter((0..1_000).map(|lock| request(world, host, lock)));
+        let holds_all = |world: &World| {
+            requests.iter().all(|request| world.hosts[host].gossip.holds_lock(world.now_of(host), *request))
+        };
+        world.run_until(ms(1_000), holds_all);
+        await_answer(world, host, requests[999]);
+        requests
+    };
+    let rows = |world: &World| {
+        world.hosts.iter().flat_map(|h| h.gossip.handoff.tables()).map(|t| t.1).sum::<usize>()
+    };
+    let held = take_all(&mut world, 1);
+    write(&mut world, 1, 5_000, 1, 8);
+    held.into_iter().for_each(|request| release(&mut world, 1, request));
+    take_all(&mut world, 2);
+    assert_eq!(found(&mut world, 2, 5_000, 1), 5_000);
+    assert!(handoff_messages(&world) < 3_000, "{}", handoff_messages(&world));
+    assert!(rows(&world) <= 15_004, "the log, its copy, and a log of one row for each lock");
+    for _ in 0..17 {
+        world.command(2, |g, now| g.attend_locks(now));
+        world.pass(ms(1_000));
+    }
+    assert_eq!(rows(&world), 0);
+}

@@ -1,0 +1,313 @@
+//! Reads logs of writes from other members, and fetches the listed versions that this member lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{DATAGRAM_ROWS_MAX, RETENTION, TRIM_DELAY};
+use crate::rng::Rng;
+use crate::shared::entry::Version;
+use crate::shared::member::{Liveness, MemberId};
+use crate::shared::roster::Roster;
+use crate::shared::wire::{KeyVersion, LogId, LogScope, Message, Required, WANTED_WRITES_MAX, WriteList};
+use crate::tables::Timed;
+use crate::time::Mono;
+
+/// A pull fails after this time without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The writes of a dead member are given up after this time without progress.
+const DEAD_WRITER_TIMEOUT: Duration = Duration::from_millis(250);
+/// The same for a member that has left or was replaced. It has handed its writes to a peer, unless it crashed.
+const DEPARTED_WRITER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Each of these timeouts grows by this many response times.
+const RESPONSES_PER_TIMEOUT: u32 = 4;
+/// While a long list is on its way, or streams are blocked, short lists are requested for this long.
+const LONG_LIST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The retry interval doubles this many times. From then on, a request counts as stalled.
+const DOUBLINGS_MAX: u32 = 3;
+/// A pull reads no further rows while it lacks this many versions.
+const MISSING_MAX: usize = 1 << 18;
+/// Maximum running pulls, and maximum remembered ones. A further pull fails, and the oldest result is forgotten.
+const PULLS_MAX: usize = 1 << 16;
+
+/// What the pulls need of the engine.
+pub struct PullContext<'a> {
+    pub now: Mono,
+    pub roster: &'a Roster,
+    pub rng: &'a mut Rng,
+    pub coordinator: Option<MemberId>,
+    /// How long a peer may take to respond.
+    pub response_wait: Duration,
+    /// Whether this member has neither this version nor a newer one.
+    pub lacks: &'a dyn Fn(KeyVersion) -> bool,
+    pub outbox: Vec<(MemberId, Message)>,
+    /// Counts the pulls that gave up writes of a member that is gone.
+    pub abandoned: u64,
+}
+
+/// A wait for the writes in one log.
+#[derive(Default)]
+struct Pull {
+    /// The position up to which the writes are needed.
+    until: u64,
+    /// The position up to which the rows are known.
+    listed: u64,
+    /// The listed versions that this member lacks, and their writers, by key hash.
+    missing: BTreeMap<u64, (Version, MemberId)>,
+    /// The members' own logs to which the rows refer, and the needed position in each.
+    awaited: BTreeMap<MemberId, u64>,
+    /// How many of the requested versions have yet to arrive.
+    requested: usize,
+    /// The number of rounds of requests since the last progress.
+    tries: u32,
+    progress_at: Mono,
+    poll_at: Mono,
+    long_poll_at: Mono,
+}
+
+impl Pull {
+    fn record_progress(&mut self, now: Mono) {
+        (self.progress_at, self.tries) = (now, 0);
+    }
+
+    fn has_waited(&self, cx: &PullContext<'_>, timeout: Duration) -> bool {
+        self.progress_at + timeout + cx.response_wait * RESPONSES_PER_TIMEOUT <= cx.now
+    }
+
+    fn gives_up(&self, cx: &PullContext<'_>, member: MemberId) -> bool {
+        let timeout = match cx.roster.liveness(member) {
+            Some(Liveness::Dead) => DEAD_WRITER_TIMEOUT,
+            Some(Liveness::Left) | None => DEPARTED_WRITER_TIMEOUT,
+            Some(_) => return false,
+        };
+        self.tries > DOUBLINGS_MAX && self.has_waited(cx, timeout)
+    }
+
+    /// Stops waiting for what only members that are gone could supply.
+    fn abandon_lost_writes(&mut self, cx: &mut PullContext<'_>, log: LogId) {
+        let before = (self.listed, self.missing.len());
+        if log.scope == LogScope::Own && self.gives_up(cx, log.owner) {
+            self.listed = self.listed.max(self.until);
+        }
+        let mut missing = std::mem::take(&mut self.missing);
+        missing.retain(|_, (_, writer)| !self.gives_up(cx, *writer));
+        self.missing = missing;
+        cx.abandoned += u64::from(before != (self.listed, self.missing.len()));
+    }
+
+    fn retry_interval(&self, cx: &PullContext<'_>) -> Duration {
+        cx.response_wait * (1 << self.tries.min(DOUBLINGS_MAX))
+    }
+
+    /// Requests further rows from the log's owner, or else from the coordinator's copy.
+    fn request_rows(&mut self, cx: &mut PullContext<'_>, log: LogId) {
+        if self.listed >= self.until || cx.now < self.poll_at || self.missing.len() >= MISSING_MAX {
+            return;
+        }
+        let is_long = self.long_poll_at <= cx.now;
+        if is_long {
+            self.long_poll_at = cx.now + LONG_LIST_TIMEOUT + cx.response_wait;
+        }
+        self.poll_at = cx.now + self.retry_interval(cx);
+        let needs_copy = self.tries > 0 || !cx.roster.is_alive(log.owner);
+        for to in BTreeSet::from_iter(cx.coordinator.filter(|_| needs_copy).into_iter().chain([log.owner])) {
+            cx.outbox.push((to, Message::WritesPoll { is_long, log, after: self.listed, until: self.until }));
+        }
+    }
+
+    /// Requests missing versions from their writers, or else from any member.
+    fn request_versions(&mut self, cx: &mut PullContext<'_>, log: LogId) {
+        let mut wanted = BTreeMap::<MemberId, Vec<KeyVersion>>::new();
+        self.requested = self.missing.len().min(WANTED_WRITES_MAX);
+        for (&key_hash, &(version, writer)) in self.missing.iter().take(WANTED_WRITES_MAX) {
+            wanted.entry(writer).or_default().push(KeyVersion { key_hash, version });
+        }
+        for (writer, versions) in wanted {
+            let mut sources = BTreeSet::from([writer]);
+            if self.tries > 0 || !cx.roster.is_alive(writer) {
+                sources.extend(cx.roster.pick_alive(cx.rng, 1, &[writer]));
+                sources.extend(cx.coordinator.into_iter().chain([log.owner]));
+            }
+            let want = Message::WritesWant { is_stalled: self.tries >= DOUBLINGS_MAX, versions };
+            cx.outbox.extend(sources.into_iter().map(|to| (to, want.clone())));
+        }
+    }
+
+    /// Forgets the next versions to request if a local write has replaced them.
+    fn drop_replaced(&mut self, cx: &PullContext<'_>) {
+        while let Some((&key_hash, &(version, _))) = self.missing.first_key_value()
+            && !(cx.lacks)(KeyVersion { key_hash, version })
+        {
+            self.missing.pop_first();
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Pulls {
+    /// Each pull is due at its next request.
+    running: Timed<LogId, Pull>,
+    /// For each log, the position up to which this member has the writes. Due when those rows have expired.
+    complete: Timed<LogId, u64>,
+    trim_from: Mono,
+}
+
+impl Pulls {
+    pub fn has(&self, log: LogId, until: u64) -> bool {
+        self.complete_until(log) >= until
+    }
+
+    pub fn is_running(&self, log: LogId) -> bool {
+        self.running.contains(&log)
+    }
+
+    pub fn complete_until(&self, log: LogId) -> u64 {
+        self.complete.get(&log).copied().unwrap_or(0)
+    }
+
+    /// The position up to which this member has read the rows of a log.
+    pub fn listed_until(&self, log: LogId) -> u64 {
+        self.running.get(&log).map_or(self.complete_until(log), |pull| pull.listed)
+    }
+
+    /// Begins to wait for the writes of a log, up to the position `until`.
+    pub fn begin(&mut self, now: Mono, log: LogId, until: u64) {
+        if self.has(log, until) {
+            return;
+        }
+        if !self.is_running(log) && self.running.len() < PULLS_MAX {
+            let pull = Pull { listed: self.complete_until(log), progress_at: now, ..Pull::default() };
+            self.running.insert(log, now, pull);
+        }
+        if let Some(pull) = self.running.get_mut(&log).filter(|pull| pull.until < until) {
+            pull.until = until;
+            self.running.hasten(log, now);
+        }
+    }
+
+    /// Reads a list if it continues the rows that a running pull knows. Returns whether it does.
+    pub fn handle_list(&mut self, cx: &PullContext<'_>, list: &WriteList) -> bool {
+        let continues = |pull: &&mut Pull| (list.after..list.until).contains(&pull.listed);
+        let Some(pull) = self.running.get_mut(&list.log).filter(continues) else { return false };
+        let (me, mut referred) = (cx.roster.my_id(), Vec::new());
+        for row in list.rows.iter().filter(|row| row.position > pull.listed && row.member != me) {
+            match row.required {
+                Required::Write(write) if (cx.lacks)(write) => {
+                    let wanted = pull.missing.entry(write.key_hash).or_insert((write.version, row.member));
+                    *wanted = (write.version, row.member).max(*wanted);
+                }
+                // References never nest, so two pulls cannot wait for each other.
+                Required::Log(until) if list.log.scope != LogScope::Own => {
+                    let needed = pull.awaited.entry(row.member).or_default();
+                    *needed = until.max(*needed);
+                    referred.push((LogId::own(row.member), until));
+                }
+                _ => {}
+            }
+        }
+        (pull.listed, pull.poll_at) = (list.until, cx.now);
+        if list.rows.len() > DATAGRAM_ROWS_MAX {
+            pull.long_poll_at = cx.now;
+        }
+        pull.record_progress(cx.now);
+        self.running.hasten(list.log, cx.now);
+        referred.into_iter().for_each(|(log, until)| self.begin(cx.now, log, until));
+        true
+    }
+
+    /// Handles an entry from a peer. It counts even if the store rejects it, because waiting would not help.
+    pub fn handle_entry(&mut self, now: Mono, key_hash: u64, version: Version) {
+        if !self.running.is_empty() {
+            self.stop_awaiting(now, key_hash, |wanted, _| wanted <= version);
+        }
+    }
+
+    /// Handles a peer's report that it lacks these versions. Those that it wrote itself have expired everywhere.
+    pub fn handle_absent(&mut self, now: Mono, from: MemberId, versions: &[KeyVersion]) {
+        for absent in versions {
+            self.stop_awaiting(now, absent.key_hash, |version, writer| {
+                (version, writer) == (absent.version, from)
+            });
+        }
+    }
+
+    fn stop_awaiting(&mut self, now: Mono, key_hash: u64, is_settled: impl Fn(Version, MemberId) -> bool) {
+        let awaits =
+            |pull: &Pull| pull.missing.get(&key_hash).is_some_and(|(v, writer)| is_settled(*v, *writer));
+        for log in self.running_logs(awaits) {
+            let Some(pull) = self.running.get_mut(&log) else { continue };
+            pull.missing.remove(&key_hash);
+            pull.requested = pull.requested.saturating_sub(1);
+            pull.record_progress(now);
+            if pull.requested == 0 {
+                self.running.hasten(log, now);
+            }
+        }
+    }
+
+    fn running_logs(&self, filter: impl Fn(&Pull) -> bool) -> Vec<LogId> {
+        self.running.iter().filter(|(_, pull)| filter(pull)).map(|(log, _)| *log).collect()
+    }
+
+    /// Continues the pulls that are due. Returns whether any has completed or failed.
+    pub fn advance(&mut self, cx: &mut PullContext<'_>) -> bool {
+        let mut has_finished = false;
+        while let Some((log, _, mut pull)) = self.running.take_due(cx.now) {
+            if let Some(due) = self.step(cx, log, &mut pull) {
+                self.running.insert(log, due, pull);
+                continue;
+            }
+            has_finished = true;
+            if log.scope == LogScope::Own {
+                for waiting in self.running_logs(|other| other.awaited.contains_key(&log.owner)) {
+                    self.running.hasten(waiting, cx.now);
+                }
+            }
+        }
+        has_finished
+    }
+
+    /// Sends the next requests of a pull, and returns when it is due again. `None` if it has completed or failed.
+    fn step(&mut self, cx: &mut PullContext<'_>, log: LogId, pull: &mut Pull) -> Option<Mono> {
+        pull.awaited.retain(|member, until| !self.has(LogId::own(*member), *until));
+        if !pull.awaited.keys().all(|member| self.is_running(LogId::own(*member))) {
+            return None;
+        }
+        pull.drop_replaced(cx);
+        if pull.tries > DOUBLINGS_MAX {
+            pull.abandon_lost_writes(cx, log);
+        }
+        if pull.listed >= pull.until && pull.missing.is_empty() {
+            if !pull.awaited.is_empty() {
+                return Some(Mono::FAR);
+            }
+            self.record_complete(cx.now, log, pull.listed);
+            return None;
+        }
+        if pull.has_waited(cx, STALL_TIMEOUT) {
+            return None;
+        }
+        pull.request_rows(cx, log);
+        pull.request_versions(cx, log);
+        let due = cx.now + pull.retry_interval(cx);
+        pull.tries += 1;
+        Some(due)
+    }
+
+    fn record_complete(&mut self, now: Mono, log: LogId, until: u64) {
+        self.complete.insert(log, now + RETENTION + TRIM_DELAY, until);
+        if self.complete.len() > PULLS_MAX {
+            self.complete.take_due(Mono::FAR);
+        }
+    }
+
+    pub fn deadline(&self) -> Mono {
+        self.running.deadline().min(self.complete.deadline().max(self.trim_from))
+    }
+
+    pub fn trim(&mut self, now: Mono) {
+        if self.trim_from <= now {
+            self.trim_from = now + TRIM_DELAY;
+            while self.complete.take_due(now).is_some() {}
+        }
+    }
+}
