@@ -1,5 +1,6 @@
 //! Tests that the holder of a lock has the writes of the earlier holders (`L35`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::network::{World, config};
@@ -20,6 +21,16 @@ fn ms(n: u64) -> Duration {
 
 /// Members that have all held a lock, of which the first is the coordinator. `edit` changes each configuration.
 fn cluster_with(count: usize, style: Style, edit: impl Fn(usize, &mut Config)) -> World {
+    mixed_cluster(count, style, None, edit)
+}
+
+/// Like [`cluster_with`], where the member `older` lacks the capability.
+fn mixed_cluster(
+    count: usize,
+    style: Style,
+    older: Option<usize>,
+    edit: impl Fn(usize, &mut Config),
+) -> World {
     let mut world = World::new();
     for host in 0..count {
         let mut config = config();
@@ -27,6 +38,10 @@ fn cluster_with(count: usize, style: Style, edit: impl Fn(usize, &mut Config)) -
         edit(host, &mut config);
         world.add_with(config, &format!("m{host}"), Tags::new(), 0);
         world.command(host, |g, _| g.add_capabilities(HAS_LOCKS));
+        if older == Some(host) {
+            let roster = &mut world.hosts[host].gossip.roster;
+            roster.update_me(world.mono, |me| Arc::make_mut(&mut me.profile).revision &= !HANDS_OFF_WRITES);
+        }
         if host > 0 {
             world.join(host, 0);
         }
@@ -160,14 +175,7 @@ fn slow_thirty_members_at_150_ms_read_the_last_writes() {
 
 #[test]
 fn a_member_without_the_capability_gets_locks_and_does_not_disturb_the_others() {
-    let without_capability = |host| {
-        let mut world = cluster();
-        world.command(host, |g, now| {
-            g.update_profile(now, |profile| profile.revision &= !HANDS_OFF_WRITES);
-        });
-        world.pass(ms(3_000));
-        world
-    };
+    let without_capability = |host| mixed_cluster(5, Style::Pull, Some(host), |_, _| ());
     let mut world = without_capability(1);
     with_lock(&mut world, 2, |world| write(world, 2, 1, 1, 2_000));
     with_lock(&mut world, 1, |world| assert_eq!(found(world, 1, 1, 1), 0));

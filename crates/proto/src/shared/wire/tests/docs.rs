@@ -66,6 +66,7 @@ fn fields(row: &Row) -> String {
         ("Box<ForcedTerm>", "ForcedTerm"),
         ("Box<GapReport>", "GapReport"),
         ("Box<QuorumReport>", "QuorumReport"),
+        ("Box<WriteList>", "WriteList"),
         ("Tags as ", ""),
     ];
     for (old, new) in [(" :", ":"), (" ,", ","), (", if", " if"), ("? ", "?"), ("! ", "!"), ("|", "\\|")]

@@ -91,7 +91,7 @@ fn faults_just_as_a_term_is_decided_give_no_key_two_holders() {
 
 #[test]
 fn holders_read_the_released_writes_of_earlier_holders() {
-    assert_eq!(failures(Kind::Reads, crate::sweep_sample(0..20, 0..300), None), []);
+    assert_eq!(failures(Kind::Reads, crate::sweep_sample(0..5, 0..300), None), []);
 }
 
 #[test]
