@@ -59,6 +59,8 @@ struct Pull {
     requested: usize,
     /// The number of rounds of requests since the last progress.
     tries: u32,
+    /// Whether a request went unanswered. Later ones go to the coordinator too, in case the writer stays silent.
+    has_retried: bool,
     progress_at: Mono,
     poll_at: Mono,
     long_poll_at: Mono,
@@ -108,7 +110,7 @@ impl Pull {
             self.long_poll_at = cx.now + LONG_LIST_TIMEOUT + cx.response_wait;
         }
         self.poll_at = cx.now + self.retry_interval(cx);
-        let needs_copy = self.tries > 0 || !cx.roster.is_alive(log.owner);
+        let needs_copy = self.has_retried || !cx.roster.is_alive(log.owner);
         for to in BTreeSet::from_iter(cx.coordinator.filter(|_| needs_copy).into_iter().chain([log.owner])) {
             cx.outbox.push((to, Message::WritesPoll { is_long, log, after: self.listed, until: self.until }));
         }
@@ -123,7 +125,7 @@ impl Pull {
         }
         for (writer, versions) in wanted {
             let mut sources = BTreeSet::from([writer]);
-            if self.tries > 0 || !cx.roster.is_alive(writer) {
+            if self.has_retried || !cx.roster.is_alive(writer) {
                 sources.extend(cx.roster.pick_alive(cx.rng, 1, &[writer]));
                 sources.extend(cx.coordinator.into_iter().chain([log.owner]));
             }
@@ -285,6 +287,9 @@ impl Pulls {
         }
         if pull.has_waited(cx, STALL_TIMEOUT) {
             return None;
+        }
+        if pull.tries > 0 && !pull.has_retried {
+            (pull.has_retried, pull.long_poll_at) = (true, cx.now);
         }
         pull.request_rows(cx, log);
         pull.request_versions(cx, log);
