@@ -99,6 +99,8 @@ pub const IS_FORWARDED: u64 = 1 << 41;
 /// Capability bit: the member has encryption keys, uses the Noise handshake (`H1`), and accepts datagrams
 /// that are bound to its ID (`H6`).
 pub const HAS_NOISE: u64 = 1 << 42;
+/// Capability bit: the member passes the writes of lock holders on (`L35`).
+pub const HANDS_OFF_WRITES: u64 = 1 << 44;
 /// Capability bit: the member merges and forwards batches of entries (`T15`).
 pub const TAKES_BATCHES: u64 = 1 << 49;
 /// Capability bit: the member combines the small batches of other writers (`T19`).

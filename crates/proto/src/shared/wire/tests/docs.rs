@@ -66,6 +66,7 @@ fn fields(row: &Row) -> String {
         ("Box<ForcedTerm>", "ForcedTerm"),
         ("Box<GapReport>", "GapReport"),
         ("Box<QuorumReport>", "QuorumReport"),
+        ("Box<WriteList>", "WriteList"),
         ("Tags as ", ""),
     ];
     for (old, new) in [(" :", ":"), (" ,", ","), (", if", " if"), ("? ", "?"), ("! ", "!"), ("|", "\\|")]
@@ -131,6 +132,13 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<Accuser>(),
         part::<Version>(),
         part::<PolledKey>(),
+        part::<KeyVersion>(),
+        part::<LogScope>(),
+        part::<LogId>(),
+        part::<Required>(),
+        part::<WriteRow>(),
+        part::<WriteList>(),
+        part::<LogReport>(),
         part::<Profile>(),
         part::<Member>(),
         part::<EntryRef<'_>>().replace("<'_>", ""),
