@@ -38,7 +38,8 @@ test('records are read in common encodings and layouts, at any chunk size', asyn
 
 test('an error names the line or the encoding, and does not quote the file', async (t) => {
   const start = `${lines[0]}\r\n\r\n`
-  const notLines = 'line 3: expected one whole JSON object on each line (JSON Lines), without comments'
+  const notLines =
+    'line 3: expected one whole JSON object on each line (JSON Lines), without comments, trailing commas or NaN'
   for (const [content, message] of [
     [`${start}{"key":"a",}`, notLines],
     [`${start}{"key":"a"\n${lines[1]}\n`, notLines],

@@ -72,7 +72,10 @@ export async function* readRecords(chunks: Chunks): AsyncGenerator<JsonRecord, v
       // The parser's own message would quote the file, which may hold secrets.
       const fields: unknown = attempt(() => JSON.parse(text))
       if (!isRecord(fields))
-        throw lineError(line, 'expected one whole JSON object on each line (JSON Lines), without comments')
+        throw lineError(
+          line,
+          'expected one whole JSON object on each line (JSON Lines), without comments, trailing commas or NaN',
+        )
       yield { line, text, fields }
     }
   }
@@ -92,6 +95,6 @@ export async function readArray(chunks: Chunks): Promise<{ text: string; element
   const elements: unknown[] | undefined = attempt(() => JSON.parse(text))
   if (elements !== undefined) return { text, elements }
   throw new CommandFailed(
-    'the file begins an array, but is not valid JSON: it may be truncated, or have comments',
+    'the file begins an array, but is not valid JSON: it may be truncated, or have comments, trailing commas or NaN',
   )
 }
