@@ -28,6 +28,7 @@ import { roundTripsOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.js'
+import { countCalls } from '../support/turns.js'
 import { until } from '../support/until.js'
 
 /** Starts a microservice in the way that NestJS does. */
@@ -199,6 +200,19 @@ test('send() streams the values and errors of an observable, and unsubscribing c
   roundTripsOf(b).delayMs = () => PATIENT.timeoutMs
   const hasty = new HearsayClient(b, { timeoutMs: OUTLASTS_STALL_MS })
   await t.throwsAsync(firstValueFrom(hasty.send({ cmd: 'three' }, {})), { code: 'ERR_HEARSAY_BUSY' })
+})
+
+test.serial('a message that is answered aborts no signal, because each abort creates an error', async (t) => {
+  await using tc = await createSteadyCluster(2)
+  const [service, caller] = tc.clusters as [Cluster, Cluster]
+  await serve(service, { echo: async (data) => data })
+  const client = new HearsayClient(caller, PATIENT)
+  await firstValueFrom(client.send('echo', 'connect'))
+  const { abort } = AbortController.prototype
+  t.teardown(() => Object.assign(AbortController.prototype, { abort }))
+  const aborts = countCalls(AbortController.prototype, 'abort')
+  for (let n = 0; n < 20; n++) t.is(await firstValueFrom(client.send('echo', n)), n)
+  t.is(aborts(), 0)
 })
 
 test('close() rejects new messages and waits for running handlers', async (t) => {

@@ -18,9 +18,9 @@ export async function mostPerTurn(count: () => number, work: () => Promise<unkno
 export function countCalls<T extends object>(target: T, method: keyof T): () => number {
   const original = target[method] as (...args: unknown[]) => unknown
   let count = 0
-  Reflect.set(target, method, (...args: unknown[]) => {
+  Reflect.set(target, method, function (this: unknown, ...args: unknown[]) {
     count++
-    return Reflect.apply(original, target, args)
+    return Reflect.apply(original, this, args)
   })
   return () => count
 }

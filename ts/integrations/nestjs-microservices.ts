@@ -15,6 +15,7 @@ import {
 } from '@nestjs/microservices'
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { knownOptions } from '../common/check.js'
+import { deferred } from '../common/errors.js'
 import { filterTags } from '../common/member.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../common/shapes.js'
@@ -123,8 +124,8 @@ const failurePacket = (message: string): WritePacket => ({
 class Outbox {
   readonly #limitReached: LimitReached
   readonly #packets: WritePacket[] = []
-  /** Aborting this controller wakes the `take` call that is waiting for a packet. */
-  #waiting: AbortController | undefined
+  /** Wakes the `take` call that is waiting for a packet. */
+  #wake: (() => void) | undefined
   /** Cancels the observable if its client stops polling. */
   timer: Timer | undefined
   unsubscribe: () => void = () => {}
@@ -139,14 +140,18 @@ class Outbox {
       this.#packets.push(failurePacket(`over ${BUFFERED_VALUES_MAX} values are buffered for a slow client`))
       this.unsubscribe()
     } else if (this.#packets.length < BUFFERED_VALUES_MAX) this.#packets.push(packet)
-    this.#waiting?.abort()
+    this.#wake?.()
   }
 
   /** Returns the next packet, or undefined if none arrives within `timeoutMs`. */
   async take(timeoutMs: number): Promise<WritePacket | undefined> {
     if (this.#packets.length === 0) {
-      this.#waiting = new AbortController()
-      await sleep(timeoutMs, { ref: false, signal: this.#waiting.signal }).catch(() => {})
+      // An aborted `sleep` would create two errors with stack traces for each message.
+      const { promise, resolve } = deferred<void>()
+      const timer = after(timeoutMs, resolve).unref()
+      this.#wake = resolve
+      await promise
+      timer.cancel()
     }
     return this.#packets.shift()
   }
@@ -378,12 +383,20 @@ export class HearsayClient extends ClientProxy {
   /** Sends a message to one service. Called by NestJS. */
   protected override publish(call: ReadPacket, callback: (packet: WritePacket) => void): () => void {
     const unsubscribed = new AbortController()
+    let isComplete = false
+    const receive = (packet: WritePacket): void => {
+      isComplete = packet.isDisposed === true
+      callback(packet)
+    }
     this.#channel
-      .use((channel) => this.#request(channel, call, callback, unsubscribed.signal))
+      .use((channel) => this.#request(channel, call, receive, unsubscribed.signal))
       .catch((err) => {
         if (!unsubscribed.signal.aborted) callback({ err, isDisposed: true })
       })
-    return () => unsubscribed.abort()
+    // NestJS also unsubscribes after the last packet, when an abort would only cost time.
+    return () => {
+      if (!isComplete) unsubscribed.abort()
+    }
   }
 
   async #request(
