@@ -6,6 +6,7 @@ import { appendFileSync, readdirSync, readFileSync, renameSync, rmSync, writeFil
 import { dirname, join, posix } from 'node:path'
 import { brotliCompressSync } from 'node:zlib'
 import { build, transform } from 'esbuild'
+import { BUNDLED } from './bundled.mjs'
 import { generate } from './generate.mjs'
 import { livePage, playgroundPage } from './pages.mjs'
 import { ROOT, run, tools } from './tools.mjs'
@@ -121,6 +122,23 @@ const inlinePage = {
   },
 }
 
+/**
+ * Puts cross-spawn into a file of its own. It is CommonJS, for which the bundler would add a dynamic `require` to the file that the
+ * command line shares with the library, and users' bundlers warn of that.
+ *
+ * @type {import('esbuild').Plugin}
+ */
+const spawnApart = {
+  name: 'spawn-apart',
+  setup({ onResolve }) {
+    onResolve({ filter: /^cross-spawn$/ }, async ({ path }) => {
+      const outfile = join(DIST, 'cross-spawn.cjs')
+      await build({ absWorkingDir: ROOT, entryPoints: [path], outfile, bundle: true, platform: 'node' })
+      return { path: './cross-spawn.cjs', external: true }
+    })
+  },
+}
+
 /** @param {import('esbuild').BuildOptions} options */
 function bundle(options) {
   return build({
@@ -129,7 +147,13 @@ function bundle(options) {
     outdir: 'dist',
     bundle: true,
     // Users install the libraries that integrations are for.
-    packages: 'external',
+    external: [
+      manifest.name,
+      ...Object.keys(manifest.devDependencies),
+      ...Object.keys(manifest.peerDependenciesMeta),
+    ].filter((name) => !BUNDLED.includes(name)),
+    // ES modules need no wrapper.
+    mainFields: ['module', 'main'],
     splitting: true,
     // These names are for the parts that are loaded later.
     chunkNames: '[name]-[hash]',
@@ -137,7 +161,7 @@ function bundle(options) {
     platform: 'node',
     target: 'node20.19',
     metafile: true,
-    plugins: [together, inlinePage],
+    plugins: [together, inlinePage, spawnApart],
     // `"sideEffects": false` in package.json is for the bundlers of users. Here it would undo the plugin.
     ignoreAnnotations: true,
     logLevel: 'warning',
