@@ -2,3 +2,4 @@
 
 export function usage(pid: number | undefined): { cpuMs: number; rssBytes: number; ownBytes: number }
 export function within<T>(promise: Promise<T>, ms: number): Promise<T>
+export function quantile(values: number[], share: number): number
