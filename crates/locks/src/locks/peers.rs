@@ -179,7 +179,8 @@ impl Locks {
         if self.peers.exited_count() > EXITED_PEERS_MAX.min(self.config.tables) {
             let exited = self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited);
             let voters = self.term.as_ref().map_or(&[][..], |t| &t.voters);
-            let oldest = exited.filter(|(id, _)| !voters.contains(id)).min_by_key(|(_, p)| p.since);
+            let is_needed = |id| voters.contains(id) || self.bootstrap.previous_voters.contains(id);
+            let oldest = exited.filter(|(id, _)| !is_needed(*id)).min_by_key(|(_, p)| p.since);
             if let Some(id) = oldest.map(|(id, _)| *id) {
                 self.peers.remove(&id);
                 self.eligibility.forget(id);

@@ -45,6 +45,12 @@ fn the_histories_find_a_second_group_if_most_seeds_or_most_directories_suffice()
     }
 }
 
+/// Two members outlive all voters. More processes exit than their table of exits has room for.
+#[test]
+fn survivors_remember_the_exits_of_the_previous_voters_in_a_new_group() {
+    assert_eq!(failures(Kind::Random, 1_799_123_794..1_799_123_795, None), []);
+}
+
 /// The voters return at new addresses, so only their directories show that they have exited (`L33`).
 #[test]
 fn a_resumed_group_grants_locks_although_a_member_reports_the_previous_term() {
