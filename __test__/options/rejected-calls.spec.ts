@@ -98,6 +98,25 @@ test('a tags option outside of filter is rejected with a hint', async (t) => {
   })
 })
 
+test('a signal in place of options is rejected', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  const signal = new AbortController().signal as never
+  const calls = [
+    () => a.lock('k', () => {}, signal),
+    () => a.lead('k', () => {}, signal),
+    () => a.leadEach('k', ['1'], () => {}, signal),
+    () => a.claim('k', signal),
+    () => a.ready(signal),
+    () => a.request(a.self.name, 'k', 1, signal),
+    () => a.state.update('k', () => 1, signal),
+    () => a.state.setAndSpread('k', 1, signal),
+    () => a.roster('k').remove('a', signal),
+  ]
+  for (const call of calls)
+    await t.throwsAsync(async () => call(), { message: /write \{ signal \}/ }, String(call))
+})
+
 test('a promise in place of options or a function is rejected, without showing its result', async (t) => {
   await using tc = await createPatientCluster(1)
   const [a] = tc.clusters as [Cluster]

@@ -204,6 +204,9 @@ export function object<T extends Shape>(
     if (typeof value !== 'object' || value === null || Array.isArray(value) || isThenable(value)) {
       throw wrong(path === '' ? 'options' : path, 'an object', value)
     }
+    // A signal has no enumerable fields, so it would read as empty options and never abort the call.
+    if (value instanceof AbortSignal)
+      throw wrong(path === '' ? 'options' : path, 'an object', value, 'an AbortSignal: write { signal }')
     const checked: Record<string, unknown> = {}
     for (const [name, field] of Object.entries(value)) {
       const fieldPath = path === '' ? name : `${path}.${name}`
