@@ -2,7 +2,7 @@ import { attempt } from '../common/errors.js'
 import { refreshingSignal } from '../common/signal.js'
 import type { NativeCluster } from '../native.js'
 
-/** @internal Passes the news that a caller has stopped waiting to the call that this member runs for it. */
+/** Passes the news that a caller has stopped waiting to the call that this member runs for it. */
 export class Cancellations {
   readonly #native: () => NativeCluster
   /** The calls that are queued or have a signal, by ticket if they have one. The others need no notification. */
@@ -40,7 +40,7 @@ export class Cancellations {
   }
 }
 
-/** @internal Whether the answer to one inbound request or query is still wanted. */
+/** Whether the answer to one inbound request or query is still wanted. */
 export class Cancellation {
   /** The addon's handle of another member's request. Without it, only {@link cancel} cancels the call. */
   readonly ticket: number | undefined
