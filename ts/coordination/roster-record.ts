@@ -100,7 +100,7 @@ export function withMember(record: RosterRecord, entry: RosterEntry, roster: str
 
 function removedError(name: string, roster: string): HearsayError {
   const text = `${show(name)} was removed from the roster ${show(roster)}, so its data is outdated`
-  const remedy = 'Delete that data, and then call forget or run: hearsay ring --roster ROSTER --forget MEMBER'
+  const remedy = `Delete that data, and then call forget or run: hearsay ring --roster ${show(roster)} --forget ${show(name)}`
   return new HearsayError('ERR_HEARSAY_NAME_CONFLICT', `${text}. ${remedy}`)
 }
 

@@ -4,7 +4,16 @@
 // Each member reports its finished copy in an ephemeral key of its own. A change thus takes two atomic updates,
 // whatever the number of members.
 import { EventEmitter } from 'node:events'
-import { argument, callable, checkName, integer, number, object, wrongArgument } from '../common/check.js'
+import {
+  argument,
+  callable,
+  checkName,
+  integer,
+  number,
+  object,
+  show,
+  wrongArgument,
+} from '../common/check.js'
 import { bindListeners } from '../common/context.js'
 import { attempt, codeOf, fromNative, HearsayError, throwLater } from '../common/errors.js'
 import type { Member } from '../common/member.js'
@@ -87,7 +96,10 @@ export interface RosterHost {
 
 const changeShape = { timeoutMs: integer(1, DELAY_MAX_MS), signal }
 const changeOptions = object(changeShape)
-const weight = number(`above 0 and at most ${WEIGHT_MAX}`, (value) => value > 0 && value <= WEIGHT_MAX)
+const weight = number(
+  `a number above 0 and at most ${WEIGHT_MAX}`,
+  (value) => value > 0 && value <= WEIGHT_MAX,
+)
 const joinOptions = object({ ...changeShape, weight })
 
 /** Returns a function that provides the options of each wait of a call, so that they share one timeout. */
@@ -281,7 +293,13 @@ export class Roster extends EventEmitter<RosterEvents> {
       const changed = change(parseRecord(value, this.#name))
       return changed === EMPTY_RECORD ? undefined : changed
     }
-    await this.#state.update(this.#key, apply, wait)
+    await this.#state.update(this.#key, apply, wait).catch((error: unknown) => {
+      // The state key is internal, and ends with U+0000.
+      const key = `'${this.#key}'`
+      if (!(error instanceof HearsayError) || !error.message.includes(key)) throw error
+      const text = error.message.replaceAll(key, () => `the roster ${show(this.#name)}`)
+      throw new HearsayError(error.code, text, { cause: error.cause, mayHaveRun: error.mayHaveRun })
+    })
     this.#refresh()
   }
 
