@@ -5,13 +5,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
-use std::time::Duration;
 
 use hearsay_base::time::Mono;
 
 use crate::frames::Head;
 use crate::pending_topics::PendingTopics;
-use crate::transfer::Transfer;
+use crate::transfer::{SILENCE_TIMEOUT, Transfer};
 
 /// Maximum unacknowledged subscriptions. Further topics are sent later in a batch.
 const UNACKED_SUBSCRIPTIONS_MAX: usize = 256;
@@ -21,9 +20,6 @@ const TOPICS_PER_FRAME_MAX: usize = 8_000;
 /// this many further chunks. The poll is a datagram, and can overtake the chunk that the sender is waiting
 /// for.
 const ACK_REPEATS: u8 = 8;
-/// After this time without a frame a stream counts as silent, and its sender's log is requested from other
-/// members.
-pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub struct IncomingStream {

@@ -1,11 +1,14 @@
 //! Tracks whether an incoming stream is supplying a log's missing messages, so that a member on a slow link does
 //! not request them from further peers (`M13`).
 
+use std::time::Duration;
+
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-use crate::incoming::SILENCE_TIMEOUT;
-
+/// After this time without a frame a stream counts as silent, and its sender's log is requested from other
+/// members.
+pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A transfer must bring this many bytes within each [`SILENCE_TIMEOUT`]. Otherwise a trickle could hold up a
 /// repair until the other peers have evicted the messages.
 const PROGRESS_BYTES: usize = 16 << 10;

@@ -13,9 +13,9 @@ use super::{Messenger, SENDER_GRACE_DELAY};
 use crate::chunk::Malformed;
 use crate::frames::{ALL_SENDERS, DatagramMessage, Head, POSITIONS_PER_DATAGRAM_MAX};
 use crate::host::{Delivery, MessengerAction};
-use crate::incoming::SILENCE_TIMEOUT;
 use crate::link::{Link, Retransmission};
 use crate::log::{Announcer, CatchUp, REPAIR_RETRY_DELAY, RemoteLog, RepairRequest};
+use crate::transfer::SILENCE_TIMEOUT;
 
 /// Time for the stream of a departed member to deliver missing messages, before they are requested from
 /// others.
