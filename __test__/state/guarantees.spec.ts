@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import test from 'ava'
-import { Cluster, type StateChange } from '../../ts/index.js'
+import { Cluster, type HearsayError, type StateChange } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
 import { LONG_LEASES } from '../support/steady.js'
@@ -159,6 +159,26 @@ test('every member reads the result of setAndSpread and deleteAndSpread, also if
       await sleep(2)
     }
   }
+})
+
+test('a write under a lock is not confirmed without a quorum of the voters', async (t) => {
+  await using tc = await createTestCluster(3, DEFAULTS)
+  const clusters = tc.clusters as Three
+  await (await clusters[0].lock('l', PATIENT)).release()
+  await until('three voters', 60_000, async () => clusters.every((c) => c.voters().length === 3))
+  const { state } = clusters[0]
+  for (;;) {
+    const lock = await clusters[0].lock('l', PATIENT)
+    tc.partition([0], [1, 2])
+    const options = { lock, ...PATIENT }
+    const calls = [state.setAndSpread('k', 1, options), state.deleteAndSpread('old', options)]
+    const code = 'ERR_HEARSAY_LOCK_LOST'
+    const errors = await Promise.all(calls.map((call) => t.throwsAsync<HearsayError>(call, { code })))
+    // A stall can expire the lock before the writes.
+    if (errors.every((error) => error.mayHaveRun)) break
+    tc.heal()
+  }
+  t.is(state.get('k'), 1)
 })
 
 test('an error of setAndSpread or deleteAndSpread tells whether the write was applied', async (t) => {

@@ -5,7 +5,7 @@ import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
 import { SeedRefusal, type SeedRefusalHost } from './seed-refusal.js'
 import { type Awaited, outcomeOf, type SlowCalls } from './slow-calls.js'
-import { type Spread, spreadTimeoutError } from './spread.js'
+import { type Spread, spreadLockLostError, spreadTimeoutError } from './spread.js'
 
 /** Makes the addon wait for all live peers, including those that join meanwhile. */
 const ALL_PEERS = 2 ** 32 - 1
@@ -35,11 +35,11 @@ export class Durability {
    * Implements `State.spread`. `key` includes the namespace prefix; errors show `shortKey`, which does not.
    */
   async spread(key: string, shortKey: string, options: Spread & { timeoutMs: number }): Promise<void> {
-    const { version, others = ALL_PEERS, timeoutMs, signal } = options
+    const { version, others = ALL_PEERS, timeoutMs, signal, fence } = options
     const { pending, slowCalls } = this.#host
     let waiter: number | undefined
     const start = (native: NativeCluster): number => {
-      waiter = native.spread(key, version, others, timeoutMs)
+      waiter = native.spread(key, version, others, timeoutMs, fence?.request)
       return waiter
     }
     const wait = slowCalls.track('spread', key, () => this.#awaited(waiter))
@@ -51,8 +51,10 @@ export class Durability {
         // The member may have joined meanwhile.
         if (hasWaited) acknowledged = await pending.waitForAcks(start, signal)
       }
-      if (acknowledged.count < acknowledged.of)
-        throw this.#hasLeft() ? stoppedError() : spreadTimeoutError(shortKey, timeoutMs, acknowledged)
+      if (acknowledged.count >= acknowledged.of) return
+      if (this.#hasLeft()) throw stoppedError()
+      if (fence && !this.#host.native().holdsLock(fence.request)) throw spreadLockLostError(shortKey, fence)
+      throw spreadTimeoutError(shortKey, timeoutMs, acknowledged)
     } catch (error) {
       outcome = outcomeOf(error)
       throw error

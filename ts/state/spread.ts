@@ -2,6 +2,7 @@ import type { Acknowledged } from '../addon/pending.js'
 import { object, only } from '../common/check.js'
 import { HearsayError, messageOf } from '../common/errors.js'
 import { memberCount, signal, timeoutMs, type Wait, type WaitOptions } from '../common/wait.js'
+import type { CheckedFence } from './fence.js'
 
 /** Options of `state.spread`. */
 export interface SpreadOptions extends WaitOptions {
@@ -31,6 +32,8 @@ export interface Spread extends Wait {
   /** How many other members must acknowledge the write; undefined for all live members. */
   others: number | undefined
   version?: string
+  /** The lock under which the version was written. A quorum of the voters must then have it too. */
+  fence?: CheckedFence | undefined
 }
 
 /** Checks the options of `state.spread`. */
@@ -49,6 +52,13 @@ export function spreadTimeoutError(
   const text = `replication of '${key}' timed out after ${timeoutMs} ms with ${count} of ${of} acknowledgements: ${why}`
   const state = 'The write was applied and will keep replicating; do not repeat it.'
   return new HearsayError('ERR_HEARSAY_TIMEOUT', `${text}. ${state}`, { mayHaveRun: true })
+}
+
+/** @internal The error of a write whose lock was lost before the write was confirmed. */
+export function spreadLockLostError(key: string, fence: CheckedFence): HearsayError {
+  const text = `replication of '${key}' is unconfirmed, and the lock '${fence.key}' is no longer held`
+  const state = 'The write was applied and will keep replicating, but the next holder may not see it.'
+  return new HearsayError('ERR_HEARSAY_LOCK_LOST', `${text}. ${state}`, { mayHaveRun: true })
 }
 
 /** @internal Adds the key and a remedy to the addon's error for a key that it does not know. */

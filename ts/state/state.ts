@@ -35,7 +35,7 @@ import type { NativeCluster } from '../native.js'
 import { ownValue, sharedValue } from './decoded.js'
 import type { Durability } from './durability.js'
 import { type CheckedFence, type Fence, type FenceOptions, throwFenceLost } from './fence.js'
-import { checkSpread, explainUnknownKey, type SpreadOptions } from './spread.js'
+import { checkSpread, explainUnknownKey, type Spread, type SpreadOptions } from './spread.js'
 import type { CurrentValue, UpdateOptions, Updates } from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
 
@@ -415,7 +415,10 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   async spread(key: KeyOf<S>, options?: SpreadOptions): Promise<void> {
     const full = this.#fullKey(key)
-    const checked = checkSpread(options, 'spread')
+    await this.#spread(full, key, checkSpread(options, 'spread'))
+  }
+
+  async #spread(full: string, key: string, checked: Spread): Promise<void> {
     const timeoutMs = checked.timeoutMs ?? this.#callAddon((native) => native.detectionMs())
     try {
       await this.#host.durability.spread(full, key, { ...checked, timeoutMs })
@@ -428,9 +431,11 @@ export class State<S extends SchemaShape = NoSchema> {
    * Writes a value, and resolves once every live member reads it or a newer one, like `SET` in Redis.
    *
    * It is {@link State.set} followed by {@link State.spread}. The last writer wins, and no quorum is needed.
+   * With `lock`, a quorum of the lock voters must have the write too, so that the next holder sees it.
    *
-   * @throws The errors of `set`, after which nothing was written. Also the errors of `spread`: if `mayHaveRun`
-   * is true, the write was applied and keeps replicating.
+   * @throws The errors of `set`, after which nothing was written. Also the errors of `spread`, and
+   * `ERR_HEARSAY_LOCK_LOST` if the lock is lost before a quorum has the write: if `mayHaveRun` is true, the write
+   * was applied and keeps replicating.
    * @example
    * ```ts
    * await cluster.state.setAndSpread('config', { retries: 5 })
@@ -445,7 +450,8 @@ export class State<S extends SchemaShape = NoSchema> {
     const { timeoutMs, signal, ...write } = argument(setAndSpreadOptions, options ?? {}, '')
     throwIfAborted(signal)
     const written = this.set(key, value, write as WriteOptions)
-    await this.#spreadOwnWrite(key, { version: written.version, timeoutMs, signal })
+    const fence = this.#checkLockOption(write.lock)
+    await this.#spreadOwnWrite(key, { version: written.version, timeoutMs, signal }, fence)
     return written
   }
 
@@ -453,7 +459,8 @@ export class State<S extends SchemaShape = NoSchema> {
    * Deletes a key, and resolves once every live member has the delete or a newer write, like `DEL` in Redis.
    *
    * It also deletes a value that has not reached this member yet, unless that value has a later timestamp. It
-   * therefore leaves a tombstone even if the key never existed.
+   * therefore leaves a tombstone even if the key never existed. With `lock`, it needs a quorum of the lock voters, as
+   * {@link State.setAndSpread} does.
    *
    * @throws The errors of `delete` or `ERR_HEARSAY_STORE_FULL`, after which nothing was deleted. Also the errors
    * of `spread`: if `mayHaveRun` is true, the delete was applied and keeps replicating.
@@ -470,13 +477,17 @@ export class State<S extends SchemaShape = NoSchema> {
     const written =
       this.#callAddon((native) => native.forceDelete(full, fence?.request)) ??
       throwFenceLost(key, fence as CheckedFence)
-    await this.#spreadOwnWrite(key, { version: written.slice(0, 32), ...wait })
+    await this.#spreadOwnWrite(key, { version: written.slice(0, 32), ...wait }, fence)
   }
 
   /** Waits for the replication of a write that was just applied, so each error has `mayHaveRun`. */
-  async #spreadOwnWrite(key: KeyOf<S>, options: SpreadOptions): Promise<void> {
+  async #spreadOwnWrite(
+    key: KeyOf<S>,
+    options: SpreadOptions,
+    fence: CheckedFence | undefined,
+  ): Promise<void> {
     try {
-      await this.spread(key, options)
+      await this.#spread(this.#fullKey(key), key, { ...checkSpread(options, 'spread'), fence })
     } catch (error) {
       if (error instanceof AbortError) throw new AbortError(error.cause, true)
       if (!(error instanceof HearsayError) || error.mayHaveRun) throw error

@@ -33,6 +33,24 @@ impl Gossip {
         members: usize,
         timeout: Duration,
     ) -> Result<u64, CallError> {
+        self.spread_under_lock(now, key, version, members, timeout, None)
+    }
+
+    /// As [`Gossip::spread`], for a write under the lock with the request number `lock`, if there is one. A quorum of
+    /// the voters must then have the write too, because the next holder catches up with them (`S15`). The wait fails
+    /// if the lock is lost before that.
+    ///
+    /// # Errors
+    /// Those of [`Gossip::spread`].
+    pub fn spread_under_lock(
+        &mut self,
+        now: Now,
+        key: &[u8],
+        version: Option<Version>,
+        members: usize,
+        timeout: Duration,
+        lock: Option<u64>,
+    ) -> Result<u64, CallError> {
         self.check_can_write()?;
         self.store.check_user_key(key)?;
         let newest = self.store.version_of(key);
@@ -40,6 +58,7 @@ impl Gossip {
         let key_hash = self.roster.hasher().key_hash(key);
         let target = Target {
             key: Arc::from(key),
+            lock,
             asked: PolledKey {
                 key_hash,
                 version: requested,
@@ -48,6 +67,7 @@ impl Gossip {
         };
         let latest = newest.unwrap_or(requested).max(requested);
         self.expedite_write(now, key_hash);
+        self.acks.set_term(self.locking.locks.term());
         self.acks.wait(now, target, members, age(now, latest), timeout, &self.roster)
     }
 
@@ -89,7 +109,8 @@ impl Gossip {
 
     pub(super) fn acks_timeout(&mut self, now: Now) {
         let (store, hasher) = (&self.store, self.roster.hasher());
-        self.acks.handle_timeout(now, &self.roster, &mut self.rng, |Target { key, asked }| {
+        self.acks.set_term(self.locking.locks.term());
+        self.acks.handle_timeout(now, &self.roster, &mut self.rng, |Target { key, asked, .. }| {
             let newest = store.version_of(key)?;
             let is_newer = store.ranking.compare(now.wall, newest, asked.version).is_gt();
             is_newer.then(|| hasher.version(asked.key_hash, key, newest).rumor())

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_locks::types::Term;
+
 use crate::rng::Rng;
 use crate::shared::entry::{Key, Version};
 use crate::shared::member::{MemberId, Profile};
@@ -66,6 +68,8 @@ pub enum AckAction {
 pub struct Target {
     pub key: Key,
     pub asked: PolledKey,
+    /// The request of the lock under which the version was written. A quorum of the voters must then have it too.
+    pub lock: Option<u64>,
 }
 
 /// A call that waits for enough members to acknowledge a version.
@@ -102,8 +106,23 @@ impl Waiter {
         self.missing(roster).take(MISSING_NAMES_MAX).map(|profile| profile.name.clone()).collect()
     }
 
-    fn is_done(&self, roster: &Roster) -> bool {
+    /// The term whose voters this call still needs for a quorum.
+    fn awaited_quorum<'a>(&self, roster: &Roster, term: Option<&'a Term>) -> Option<&'a Term> {
+        let has_version = |id| id == roster.my_id() || self.confirmed.contains(&id);
+        term.filter(|term| self.target.lock.is_some() && !term.is_quorum(&BTreeSet::new(), has_version))
+    }
+
+    /// The voters that are not live and have not acknowledged, while this call needs a quorum.
+    fn unreachable_voters(&self, roster: &Roster, term: Option<&Term>) -> Vec<MemberId> {
+        let voters = self.awaited_quorum(roster, term).into_iter().flat_map(|term| &term.voters).copied();
+        voters
+            .filter(|id| *id != roster.my_id() && !roster.is_live(*id) && !self.confirmed.contains(id))
+            .collect()
+    }
+
+    fn is_done(&self, roster: &Roster, term: Option<&Term>) -> bool {
         self.confirmed.len() >= needed(self.wanted, roster)
+            && self.awaited_quorum(roster, term).is_none()
             && (self.wanted != ALL_PEERS || self.missing(roster).next().is_none())
     }
 
@@ -143,6 +162,10 @@ pub struct ReplicationAcks {
     by_version: BTreeSet<(RumorId, u64)>,
     /// The calls that have yet to poll each member in their current round.
     by_unpolled: BTreeSet<(MemberId, u64)>,
+    /// The calls under each lock request.
+    by_lock: BTreeSet<(u64, u64)>,
+    /// The voters for the calls under a lock.
+    term: Option<Term>,
     /// The calls that have yet to poll any member in their current round.
     polling: BTreeSet<u64>,
     next_number: u64,
@@ -210,6 +233,7 @@ impl ReplicationAcks {
             until: now.mono + timeout,
         };
         self.by_version.insert((waiter.target.asked.id(), number));
+        self.by_lock.extend(waiter.target.lock.map(|lock| (lock, number)));
         self.waiters.insert(number, now.mono, waiter);
         self.review(number, roster);
         Ok(number)
@@ -229,6 +253,9 @@ impl ReplicationAcks {
         let waiter = self.waiters.remove(&number)?;
         self.awaited -= waiter.reserved;
         self.polling.remove(&number);
+        if let Some(lock) = waiter.target.lock {
+            self.by_lock.remove(&(lock, number));
+        }
         for id in waiter.polled_newer.iter().chain([&waiter.target.asked.id()]) {
             self.by_version.remove(&(*id, number));
         }
@@ -241,7 +268,7 @@ impl ReplicationAcks {
     /// Finishes a call that has its acknowledgements, or else schedules its next step.
     fn review(&mut self, number: u64, roster: &Roster) {
         match self.waiters.get(&number) {
-            Some(waiter) if waiter.is_done(roster) => self.finish(number, roster),
+            Some(waiter) if waiter.is_done(roster, self.term.as_ref()) => self.finish(number, roster),
             Some(waiter) => self.waiters.set_due(number, waiter.deadline()),
             None => {}
         }
@@ -266,10 +293,31 @@ impl ReplicationAcks {
         }
     }
 
+    /// Sets the term whose voters must acknowledge the writes under a lock.
+    pub fn set_term(&mut self, term: Option<&Term>) {
+        if self.term.as_ref() != term {
+            self.term = term.cloned();
+        }
+    }
+
+    /// Fails the calls under a lost lock that have no quorum, because the next holder may miss their writes.
+    pub fn handle_lock_lost(&mut self, lock: u64, roster: &Roster) {
+        for number in listed(&self.by_lock, lock).collect::<Vec<_>>() {
+            let waiter = self.waiters.get(&number);
+            if waiter.is_some_and(|waiter| waiter.awaited_quorum(roster, self.term.as_ref()).is_some()) {
+                self.finish(number, roster);
+            }
+        }
+    }
+
     fn finish(&mut self, number: u64, roster: &Roster) {
         let Some(waiter) = self.remove(number) else { return };
         let (count, of) = waiter.progress(roster);
-        let missing = if count < of { waiter.missing_member_names(roster) } else { Vec::new() };
+        let voters = waiter.unreachable_voters(roster, self.term.as_ref());
+        let of = of + voters.len();
+        let mut missing = if count < of { waiter.missing_member_names(roster) } else { Vec::new() };
+        missing.extend(voters.iter().filter_map(|id| roster.profile(*id)).map(|voter| voter.name.clone()));
+        missing.truncate(MISSING_NAMES_MAX);
         let event = Event::Confirmed { waiter: number, count: count as u64, of: of as u64, missing };
         self.actions.push_back(AckAction::Emit(event));
     }
