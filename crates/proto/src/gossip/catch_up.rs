@@ -2,6 +2,9 @@
 //! roots with them, and reports a healed partition (`S15`).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hearsay_locks::types::Term;
 
 use super::Gossip;
 use super::inbound::Sender;
@@ -10,6 +13,9 @@ use crate::membership::join::Matched;
 use crate::shared::member::{Liveness, Member, MemberId};
 use crate::shared::output::Event;
 use crate::time::{Now, Second};
+
+/// A member that is in contact with the voters learns of their group within this time of its bootstrap.
+const NEW_GROUP_AGE_MAX: Duration = Duration::from_secs(10);
 
 impl Gossip {
     /// Starts or extends the recovery from a partition, because this dead member has returned.
@@ -44,11 +50,60 @@ impl Gossip {
         self.locks_term().is_some_and(|term| !term.is_quorum(&BTreeSet::new(), is_other))
     }
 
-    /// Makes locks wait if a grant has overtaken the news that its coordinator has returned from a partition.
-    pub(super) fn detect_grant_from_other_side(&mut self, now: Now) {
-        let coordinator = self.locks_term().and_then(|term| self.roster.liveness(term.coordinator));
-        if coordinator == Some(Liveness::Dead) && !self.locking.locks.can_decide() {
+    /// Whether this member has lost the voters, or has only just found them again. Its own verdicts then do not
+    /// show which side was partitioned.
+    pub(super) fn has_lost_voters(&self, now: Now) -> bool {
+        self.health.heal.was_recently_partitioned(now.mono)
+            || self.forming.missed_updates().is_cut_off()
+            || self
+                .locks_term()
+                .is_some_and(|term| self.roster.liveness(term.coordinator) == Some(Liveness::Dead))
+    }
+
+    /// Makes locks wait until this member has the writes that lock holders have made up to now.
+    pub(super) fn begin_lock_wait(&mut self, now: Now) {
+        let clock = self.advertised_clock(now).second();
+        self.health.catch_up.begin_lock_wait(now, clock);
+        self.add_voters_as_sources(now);
+    }
+
+    /// Makes locks wait if this member has become stale (`U13`), and reaches the voters again. An earlier wait would
+    /// omit later writes, and would hide the lack of a quorum from callers.
+    pub(super) fn catch_up_on_contact(&mut self, now: Now) {
+        let is_reachable = |term: &Term| term.is_quorum(&BTreeSet::new(), |id| self.roster.is_alive(id));
+        if self.forming.missed_updates().has_new_gap() && self.locks_term().is_some_and(is_reachable) {
+            self.forming.record_lock_wait();
+            self.begin_lock_wait(now);
+        }
+    }
+
+    /// As [`Gossip::catch_up_on_contact`], for a grant, which can overtake the news that the voters are alive.
+    pub(super) fn catch_up_on_grant(&mut self, now: Now) {
+        if self.forming.missed_updates().has_new_gap() {
+            self.forming.record_lock_wait();
+            if self.roster.live_count() > 1 || self.holds_lock_from_peer() {
+                self.begin_lock_wait(now);
+            }
+        }
+    }
+
+    /// Whether another member has granted a lock that this member holds. It is then not alone, whatever its member
+    /// table says.
+    pub(super) fn holds_lock_from_peer(&self) -> bool {
+        self.locking.locks.holds_any()
+            && self.locks_term().is_some_and(|term| term.coordinator != self.roster.my_id())
+    }
+
+    /// Makes locks wait if the group of voters that this member has just learned of has worked without it. A joining
+    /// member normally learns of the voters before it is ready, and a running member within seconds of the bootstrap.
+    pub(super) fn catch_up_with_new_group(&mut self, now: Now, had_group: bool) {
+        let Some(term) = self.locks_term().filter(|_| self.join.is_ready()) else { return };
+        let bootstrapped_at = term.bootstrapped_at_ms();
+        if !had_group && bootstrapped_at < self.roster.me().profile.generation.0 {
+            // It got its state only from other restarted seeds.
             self.record_missed_writes(now);
+        } else if Duration::from_millis(now.wall.0.saturating_sub(bootstrapped_at)) > NEW_GROUP_AGE_MAX {
+            self.begin_lock_wait(now);
         }
     }
 

@@ -171,7 +171,7 @@ impl Gossip {
     /// member, before the failure detector sees that datagram.
     pub(super) fn detect_own_partition(&mut self, now: Now) {
         let was_silent = self.detector.silence(now) >= self.config.detector.patience;
-        if was_silent || self.is_in_minority() {
+        if was_silent || self.is_in_minority() || self.forming.missed_updates().is_cut_off() {
             self.health.heal.record_own_partition(now.mono);
         }
         if was_silent && self.has_missed_own_death(now) {

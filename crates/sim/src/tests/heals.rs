@@ -410,3 +410,191 @@ fn servers_with_the_quorum_do_not_wait_for_workers_that_are_behind() {
         }
     }
 }
+
+impl Healing {
+    /// Replaces the process of each of these hosts, as a rolling update does.
+    fn deploy(&mut self, hosts: Range<usize>, pause: Duration) {
+        let seeds: Vec<usize> = hosts.clone().collect();
+        for host in hosts.rev() {
+            self.world.leave(host, SECOND * 2);
+            self.world.run(SECOND * 2);
+            self.world.crash(host);
+            self.world.start(host, &seeds);
+            self.world.run(pause);
+        }
+    }
+
+    /// Heals the partition a second after the waiters have requested the lock, and runs until each has held it.
+    fn heal_with_waiters(&mut self, waiters: impl IntoIterator<Item = usize>) {
+        self.waiters = waiters.into_iter().map(|host| (host, None)).collect();
+        assert!(
+            self.waiters.keys().all(|host| may_lock(&self.world, *host)),
+            "a minority learns of no quorum"
+        );
+        self.request_locks();
+        self.world.run(SECOND);
+        self.world.network.heal();
+        self.healed_at = self.world.now;
+        self.run_until(SECOND * 120, |healing| healing.waiters.is_empty());
+    }
+
+    fn coordinator(&self) -> usize {
+        let id = self.world.gossip(0).unwrap().locks_term().unwrap().coordinator;
+        self.world.members().find(|(_, gossip)| gossip.id() == id).unwrap().0
+    }
+}
+
+/// Three servers with little bandwidth, and two workers.
+fn with_slow_servers(seed: u64) -> World {
+    let mut world = with_servers(seed, 5, 3);
+    (0..3).for_each(|host| world.configure(host, Config { bytes_per_second_max: 100_000, ..Config::lan() }));
+    world
+}
+
+#[test]
+fn holder_that_restarted_on_the_smaller_side_has_the_missed_writes() {
+    for seed in seeds() {
+        let mut healing = Healing::start(with_low_bandwidth(seed, 5, 0..3));
+        healing.use_lock();
+        healing.split(|host| u32::from(host >= 3));
+        healing.import(0, KEYS);
+        healing.world.crash(4);
+        healing.world.start(4, &[0, 1, 3]);
+        healing.world.run(SECOND * 8);
+        healing.heal_with_waiters(3..5);
+        assert_all_saw(&healing.holders, KEYS, &format!("seed {seed}"));
+    }
+}
+
+#[test]
+fn holders_that_were_partitioned_during_a_deployment_have_the_missed_writes() {
+    for (seed, knows_voters) in seeds().flat_map(|seed| [(seed, true), (seed, false)]) {
+        let mut healing = Healing::start(with_slow_servers(seed));
+        if knows_voters {
+            healing.use_lock();
+        }
+        healing.split(|host| u32::from(host >= 3));
+        healing.use_lock();
+        healing.import(0, KEYS);
+        healing.deploy(0..3, SECOND * 10);
+        healing.heal_with_waiters(3..5);
+        assert_all_saw(&healing.holders, KEYS, &format!("seed {seed}, {knows_voters}"));
+    }
+}
+
+#[test]
+fn holder_has_the_missed_write_after_a_brief_partition_in_which_one_path_fails_late() {
+    for (seed, lag) in seeds().flat_map(|seed| [2_500, 3_500, 4_500].map(|lag| (seed, lag))) {
+        let mut healing = Healing::start(World::new(seed, 5, Config::lan()));
+        healing.use_lock();
+        let writer = healing.coordinator();
+        let [reader, neighbour, late, early] = [1, 2, 3, 4].map(|n| (writer + n) % 5);
+        let world = &mut healing.world;
+        for host in [reader, neighbour] {
+            [writer, late, early].into_iter().for_each(|other| world.network.cut(host, other));
+            [writer, early].into_iter().for_each(|other| world.network.cut(other, host));
+        }
+        world.run(Duration::from_millis(lag));
+        [reader, neighbour].into_iter().for_each(|host| world.network.cut(late, host));
+        let is_dead = |world: &World, host, other| {
+            !world.gossip(host).unwrap().member(&World::name(other)).unwrap().liveness.is_live()
+        };
+        world.run_until(SECOND * 20, TICK, |world| is_dead(world, writer, reader)).unwrap();
+        world.write(writer, "invoice", [7; 100]);
+        world.run_until(SECOND * 20, TICK, |world| is_dead(world, reader, writer)).unwrap();
+        world.network.restore(reader, writer);
+        world.network.restore(writer, reader);
+        healing.waiters.insert(reader, None);
+        let heals_at = healing.world.now + Duration::from_millis(700);
+        healing.run_until(SECOND, |healing| healing.world.now >= heals_at);
+        healing.world.network.heal();
+        healing.run_until(SECOND * 30, |healing| healing.waiters.is_empty());
+        assert_all_saw(&healing.holders, 1, &format!("seed {seed}, {lag} ms"));
+    }
+}
+
+/// When a member that was paused during a deployment first holds the lock.
+fn wait_after_pause_through_deployment(seed: u64) -> Sight {
+    let mut healing = Healing::start(World::new(seed, 4, Config::lan()));
+    healing.use_lock();
+    healing.world.pause(3);
+    healing.world.run(SECOND * 10);
+    healing.world.write(0, "invoice", [7; 100]);
+    healing.deploy(0..3, SECOND * 5);
+    healing.world.resume(3);
+    healing.heal([3]);
+    healing.run_until(SECOND * 60, |healing| healing.waiters.is_empty());
+    healing.holders[&3]
+}
+
+#[test]
+fn member_that_was_paused_during_a_deployment_does_not_wait_for_the_exited_members() {
+    for seed in seeds() {
+        let sight = wait_after_pause_through_deployment(seed);
+        assert!(sight.keys == 1 && sight.after < SECOND * 7, "seed {seed}: {sight:?}");
+    }
+}
+
+#[test]
+fn locks_need_no_operator_if_the_missed_writes_have_exited_with_the_voters() {
+    for seed in seeds() {
+        let mut healing = Healing::start(with_servers(seed, 5, 3));
+        healing.use_lock();
+        healing.world.pause(3);
+        healing.world.pause(4);
+        healing.world.run(SECOND * 10);
+        healing.world.write(0, "invoice", [7; 100]);
+        (0..3).for_each(|host| healing.world.crash(host));
+        (3..5).for_each(|host| healing.world.resume(host));
+        (0..3).for_each(|host| healing.world.start(host, &[0, 1, 2]));
+        healing.heal(3..5);
+        healing.run_until(SECOND * 25, |healing| healing.waiters.is_empty());
+    }
+}
+
+#[test]
+fn members_that_keep_the_quorum_do_not_wait_after_a_failover_or_a_heal() {
+    for seed in seeds() {
+        let mut healing = Healing::start(World::new(seed, 5, Config::lan()));
+        healing.use_lock();
+        let lost = healing.coordinator();
+        let waits = |world: &World| (0..5).any(|host| host != lost && !may_lock(world, host));
+        healing.world.network.partition(|host| u32::from(host == lost));
+        assert_eq!(healing.world.run_until(SECOND * 20, TICK, waits), None, "seed {seed}");
+        healing.world.network.heal();
+        assert_eq!(healing.world.run_until(SECOND * 20, TICK, waits), None, "seed {seed}");
+    }
+}
+
+/// Writes under a lock on a neighbour of the coordinator, right after `is_away` has separated some of five hosts from
+/// it. Returns whether the write was confirmed, and whether the lock was still held then.
+fn spread_in_partition(seed: u64, is_away: impl Fn(usize) -> bool) -> (bool, bool) {
+    let mut healing = Healing::start(World::new(seed, 5, Config::lan()));
+    healing.use_lock();
+    let coordinator = healing.coordinator();
+    let (world, holder) = (&mut healing.world, (coordinator + 1) % 5);
+    let lock = world.command(holder, |g, now| g.lock(now, 1, SECOND).unwrap()).unwrap();
+    world.run(SECOND);
+    world.network.partition(|host| u32::from(is_away((host + 5 - coordinator) % 5)));
+    world.write(holder, "invoice", [7; 100]);
+    let all = u32::MAX as usize;
+    world.command(holder, |g, now| {
+        g.spread_under_lock(now, b"invoice", None, all, SECOND * 60, Some(lock)).unwrap()
+    });
+    let outcome = |world: &World| {
+        world.message_events.iter().find_map(|(.., event)| match event {
+            Event::Confirmed { count, of, .. } => Some(count == of),
+            _ => None,
+        })
+    };
+    world.run_until(SECOND * 20, TICK, |world| outcome(world).is_some()).unwrap();
+    (outcome(world).unwrap(), world.gossip(holder).unwrap().holds_lock(world.clock(holder), lock))
+}
+
+#[test]
+fn write_under_a_lock_is_confirmed_only_on_the_side_with_the_quorum() {
+    for seed in seeds() {
+        assert_eq!(spread_in_partition(seed, |place| place >= 2), (false, false), "seed {seed}");
+        assert_eq!(spread_in_partition(seed, |place| place >= 3), (true, true), "seed {seed}");
+    }
+}

@@ -166,8 +166,7 @@ impl Gossip {
     /// Records that lock holders may have written without this member, up to now.
     pub(super) fn record_missed_writes(&mut self, now: Now) {
         let clock = self.advertised_clock(now).second();
-        self.health.catch_up.begin_lock_wait(now, clock);
-        self.add_voters_as_sources(now);
+        self.begin_lock_wait(now);
         self.forming.record_missed_writes(Moment::after(now, clock));
     }
 

@@ -32,6 +32,8 @@ pub struct MissedUpdates {
     gap: Option<Box<Gap>>,
     /// Changes whenever the gap opens or grows, so that a handover that began earlier does not close it. Never 0 then.
     gap_number: u32,
+    /// The number of the last gap for which locks have waited (`S15`).
+    gap_awaited_by_locks: u32,
     /// The stale peers whose state this member may be copying. They open a gap once it is synced and knows the voters.
     stale_sources: BTreeSet<MemberId>,
     /// The group in which this member has been up to date beside a voter. A member that founded its own state has no
@@ -46,14 +48,24 @@ pub struct MissedUpdates {
     suspected: Option<(Incarnation, Mono)>,
     has_seen_update: bool,
     lost_at: Option<Mono>,
-    /// The change counter of the member table at the last check.
-    checked_changes: u64,
+    /// The change counter of the member table, and the number of the term, at the last check.
+    checked_changes: (u64, u64),
 }
 
 impl MissedUpdates {
     /// Whether this member may have missed updates.
     pub fn is_stale(&self) -> bool {
         self.gap.is_some() || !self.stale_sources.is_empty()
+    }
+
+    /// Whether a gap has opened or grown since locks last began to wait for the missed writes.
+    pub fn has_new_gap(&self) -> bool {
+        self.gap.is_some() && self.gap_awaited_by_locks != self.gap_number
+    }
+
+    /// Whether voters that could continue without this member are suspect or dead.
+    pub fn is_cut_off(&self) -> bool {
+        self.cut_off_since.is_some()
     }
 
     /// Whether this member may accept an invitation to vote (`U8`).
@@ -148,9 +160,10 @@ impl MissedUpdates {
         now.since(self.suspected.get_or_insert((incarnation, now)).1)
     }
 
-    /// Whether the member table has changed since the last call.
-    fn take_roster_change(&mut self, roster: &Roster) -> bool {
-        std::mem::replace(&mut self.checked_changes, roster.changes()) != roster.changes()
+    /// Whether the member table or the term has changed since the last call.
+    fn take_change(&mut self, roster: &Roster, term: &Term) -> bool {
+        let changes = (roster.changes(), term.number);
+        std::mem::replace(&mut self.checked_changes, changes) != changes
     }
 
     /// Whether this member would have to wait for the directories of the saved voters if those exited now.

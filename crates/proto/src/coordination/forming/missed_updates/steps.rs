@@ -94,10 +94,11 @@ impl Forming {
         if self.missed.gap.is_some() {
             self.check_gap(cx);
         }
-        if cx.locks.term().is_none_or(|term| term.voters == [roster.my_id()]) {
+        let Some(term) = cx.locks.term().filter(|term| term.voters != [roster.my_id()]) else {
+            self.missed.cut_off_since = None;
             return;
-        }
-        if self.missed.take_roster_change(roster) {
+        };
+        if self.missed.take_change(roster, term) {
             self.detect_minority(cx);
         }
         self.detect_absence(cx, pause, silence);
@@ -106,6 +107,11 @@ impl Forming {
     /// Records that lock holders may have written without this member before the snapshot `until` (`U8`).
     pub fn record_missed_writes(&mut self, until: Moment) {
         self.missed.votes_from = Some(until);
+    }
+
+    /// Records that locks have begun to wait for the writes of the current gap (`S15`).
+    pub fn record_lock_wait(&mut self) {
+        self.missed.gap_awaited_by_locks = self.missed.gap_number;
     }
 
     /// Records that this member's entries equal those of a voter in the snapshot `settled`.
