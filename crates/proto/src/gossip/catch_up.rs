@@ -67,11 +67,16 @@ impl Gossip {
         self.add_voters_as_sources(now);
     }
 
+    fn has_new_gap(&self) -> bool {
+        self.locks_term()
+            .is_some_and(|term| self.forming.missed_updates().has_new_gap(self.roster.my_id(), term))
+    }
+
     /// Makes locks wait if this member has become stale (`U13`), and reaches the voters again. An earlier wait would
     /// omit later writes, and would hide the lack of a quorum from callers.
     pub(super) fn catch_up_on_contact(&mut self, now: Now) {
         let is_reachable = |term: &Term| term.is_quorum(&BTreeSet::new(), |id| self.roster.is_alive(id));
-        if self.forming.missed_updates().has_new_gap() && self.locks_term().is_some_and(is_reachable) {
+        if self.has_new_gap() && self.locks_term().is_some_and(is_reachable) {
             self.forming.record_lock_wait();
             self.begin_lock_wait(now);
         }
@@ -79,7 +84,7 @@ impl Gossip {
 
     /// As [`Gossip::catch_up_on_contact`], for a grant, which can overtake the news that the voters are alive.
     pub(super) fn catch_up_on_grant(&mut self, now: Now) {
-        if self.forming.missed_updates().has_new_gap() {
+        if self.has_new_gap() {
             self.forming.record_lock_wait();
             if self.roster.live_count() > 1 || self.holds_lock_from_peer() {
                 self.begin_lock_wait(now);
