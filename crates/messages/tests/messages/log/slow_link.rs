@@ -85,13 +85,11 @@ impl SlowLink {
     }
 
     fn run_until_crossing(&mut self) -> u64 {
-        for _ in 0..1_000 {
+        let first = (0..1_000).find_map(|_| {
             self.run(STEP);
-            if let Some(from) = self.crossing.keys().next() {
-                return *from;
-            }
-        }
-        panic!("no repair has started");
+            self.crossing.keys().next().copied()
+        });
+        first.unwrap()
     }
 
     /// Checks that all broadcasts of this many senders have arrived, with at most `extra` duplicate chunks.
