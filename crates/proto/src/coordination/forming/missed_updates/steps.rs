@@ -15,6 +15,8 @@ use crate::time::{Now, Second};
 
 /// How long a member searches for a voucher among near peers before it reports a loss.
 const VOUCHER_SEARCH_TIME: Duration = Duration::from_secs(1);
+/// Locks need no wait after a shorter pause or silence, because grants list the writes of twice this time (`L35`).
+const BRIEF_ABSENCE_MAX: Duration = Duration::from_millis(7_500);
 
 impl Forming {
     /// Whether the voters for which `is_away` holds could confirm updates on their own.
@@ -48,7 +50,11 @@ impl Forming {
     pub fn detect_absence(&mut self, cx: &mut Context<'_>, pause: Duration, silence: Duration) {
         let detector = &cx.view.config.detector;
         if pause >= detector.patience || silence >= detector.patience.max(detector.beat_period * 3 / 2) {
+            let had_no_new_gap = self.missed.gap_awaited_by_locks == self.missed.gap_number;
             self.record_absence(cx);
+            if had_no_new_gap && pause.max(silence) < BRIEF_ABSENCE_MAX {
+                self.record_lock_wait();
+            }
         }
     }
 
