@@ -26,7 +26,7 @@ import { awaitArrivingState } from './members/arriving-state.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
 import { logEvent } from './members/log-records.js'
-import { isLocalAddress, loopbackRejection } from './members/loopback.js'
+import { isLocalAddress, isRemoteSeedReason, loopbackRejection } from './members/loopback.js'
 import { PortSharing } from './members/port-sharing.js'
 import { READS_STREAMS } from './messages/transport.js'
 import { binding, type NativeCluster } from './native.js'
@@ -52,6 +52,8 @@ export class Lifecycle implements ComponentHost {
   readonly #lifetime: Lifetime
   readonly #portSharing = new PortSharing()
   readonly #stopped = deferred<void>()
+  /** The seeds that `start` has found to be on other machines, while this member is on loopback. */
+  readonly #remoteSeeds = new Set<string>()
   #phase: Phase = 'starting'
   #stopReason: Error | undefined
   #storageFailure = ''
@@ -178,6 +180,7 @@ export class Lifecycle implements ComponentHost {
       const synced = this.#portSharing.synced(waiters, joinTimeoutMs)
       Promise.all([join, synced]).then(() => joined.resolve(), joined.reject)
       await joined.promise
+      this.#stopIfSeedsAreRemote()
       this.#throwIfStopped()
       if (this.#options.waitsForState && !waiters.reached({ members: 1, ready: true })) {
         await awaitArrivingState({ waiters, pagesReceived: () => this.#pagesReceived() })
@@ -278,6 +281,13 @@ export class Lifecycle implements ComponentHost {
     })
   }
 
+  /** Stops a member on loopback that can contact none of its seeds, so that no peer could reject it. */
+  #stopIfSeedsAreRemote(): void {
+    const { seeds } = this.components.joining
+    if (seeds[0] !== undefined && seeds.every((seed) => this.#remoteSeeds.has(seed)))
+      this.stop(loopbackRejection(seeds[0]))
+  }
+
   #throwIfStopped(): void {
     if (this.#phase !== 'running') throw this.#stopReason ?? stoppedError()
   }
@@ -350,6 +360,12 @@ export class Lifecycle implements ComponentHost {
   /** Passes an event to the component that it concerns. */
   #dispatchEvent(event: NativeEvent) {
     const { announcer, health, joining, locks, log, router } = this.components
+    if (
+      event.type === 'seedFailed' &&
+      this.#pendingStartStep !== undefined &&
+      isRemoteSeedReason(event.reason)
+    )
+      this.#remoteSeeds.add(event.seed)
     switch (event.type) {
       case 'lagged':
         if (event.overflowed > 0) limitReporterOf(this.#cluster)('queued events', QUEUED_EVENTS_MAX)

@@ -2,9 +2,11 @@ import test from 'ava'
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
-import { freePort, holdPort } from '../support/ports.mjs'
+import { freeAddress, freePort, holdPort } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
+/** Nothing is sent there, because a socket bound to loopback cannot reach other hosts. */
+const REMOTE = '192.0.2.1:7946'
 const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64')
 
 /** Returns options with which a member cannot reach its seed, and the expected message and remedy. */
@@ -23,8 +25,12 @@ async function unreachableSeeds(): Promise<
       /nobody\.invalid:7946 cannot be used/,
       /^Check DNS/,
     ],
-    // Nothing is sent, because a socket bound to loopback cannot reach other hosts.
-    ['bind on loopback', { seeds: ['192.0.2.1:7946'] }, /192\.0\.2\.1:7946 cannot be used: .*bind/, /`bind`/],
+    [
+      'bind on loopback',
+      { seeds: [REMOTE, `127.0.0.1:${closed}`] },
+      /192\.0\.2\.1:7946 cannot be used: .*bind/,
+      /`bind`/,
+    ],
     ['another IP family', { seeds: ['[::1]:7946'] }, /\[::1\]:7946 cannot be used/, /`bind`/],
     [
       'a port that refuses',
@@ -79,4 +85,31 @@ test('a member that cannot reach its seeds prints the problem to stderr once', a
     stderr,
     /^hearsay: lone: the seed nobody\.invalid:7946 cannot be used: .*cannot acquire locks\. Check DNS.*\n$/,
   )
+})
+
+test('a member on loopback does not start if all its seeds are on other machines', async (t) => {
+  const seeds = [REMOTE, '192.0.2.2:7946']
+  for (const options of [{ seeds }, { seeds: async () => seeds }, { seeds, bind: 'localhost:0' }]) {
+    await t.throwsAsync(Cluster.start({ ...options, joinTimeoutMs: 5_000 }), {
+      code: 'ERR_HEARSAY_BIND',
+      message: /192\.0\.2\.1:7946 on another machine .* Set bind/,
+    })
+  }
+})
+
+test('a member on loopback with a local and a remote seed confirms writes only as part of a cluster', async (t) => {
+  const bind = await freeAddress()
+  const seeds = [REMOTE, bind]
+  await using early = await Cluster.start({ seeds, logger: {} })
+  await t.throwsAsync(early.state.setAndSpread('early', true), {
+    code: 'ERR_HEARSAY_SEED',
+    message: /cannot reach the cluster: .*set `bind`/,
+  })
+  await early.stop()
+  await using first = await Cluster.start({ bind, seeds, logger: {} })
+  await first.state.setAndSpread('first', true)
+  await using second = await Cluster.start({ seeds, logger: {} })
+  await second.ready({ members: 2, timeoutMs: 60_000 })
+  await second.state.setAndSpread('second', true, { timeoutMs: 60_000 })
+  t.true(first.state.get('second'))
 })

@@ -216,6 +216,11 @@ export class Joining {
     })
   }
 
+  /** The addresses in the option `seeds`. If the option is a function, the addresses that it last returned. */
+  get seeds(): readonly string[] {
+    return this.#optionSeeds
+  }
+
   /** Whether a failing seed is probably just not running, and this member does not need it. */
   isHarmlessFailure(seed: string): boolean {
     const census = this.#host.census()

@@ -17,3 +17,7 @@ export function loopbackRejection(remote: string): HearsayError {
 
 /** Whether this is the error of {@link loopbackRejection}, or a copy of it. */
 export const isLoopbackRejection = (error: unknown): boolean => messageOf(error).startsWith(REJECTION)
+
+/** Whether the addon has dropped a seed for this reason: it is on another machine, and the member on loopback. */
+export const isRemoteSeedReason = (reason: unknown): boolean =>
+  String(reason).startsWith('on another machine')

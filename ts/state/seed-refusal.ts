@@ -1,6 +1,7 @@
 import { HearsayError, throwIfAborted } from '../common/errors.js'
 import { performance, sleep } from '../common/timers.js'
 import type { Problem, ProblemCode } from '../health/health.js'
+import { isRemoteSeedReason } from '../members/loopback.js'
 
 /** The longest that a member's writes wait, in total, to learn why its seeds are silent. It usually takes 2 s. */
 const DIAGNOSIS_MAX_MS = 10_000
@@ -15,6 +16,10 @@ const REFUSALS: ReadonlySet<ProblemCode> = new Set([
 
 /** As a warning, these codes report a stranger's packets, not a seed. */
 const isRefusal = ({ code, severity }: Problem): boolean => severity === 'error' && REFUSALS.has(code)
+
+/** The addon sets `waits` if this member is alone and is not one of its own seeds. */
+const isBeyondLoopback = ({ code, evidence }: Problem): boolean =>
+  code === 'seed-unresolved' && evidence.waits !== undefined && isRemoteSeedReason(evidence.detail)
 
 const isUndiagnosed = ({ code, evidence }: Problem): boolean =>
   code === 'seed-silent' && evidence.detail === undefined
@@ -36,14 +41,16 @@ export class SeedRefusal {
   }
 
   /**
-   * Throws `ERR_HEARSAY_SEED` for the write of `key` if a seed refuses this member's encryption keys or label.
+   * Throws `ERR_HEARSAY_SEED` for the write of `key` if a seed refuses this member's encryption keys or label,
+   * or is out of reach from loopback.
+   *
    * Waits at most `timeoutMs` for the diagnosis of silent seeds, and resolves with whether it has waited.
    */
   async check(key: string, timeoutMs: number, signal: AbortSignal | undefined): Promise<boolean> {
     const callDeadline = performance.now() + timeoutMs
     for (let hasWaited = false; ; hasWaited = true) {
       const problems = this.#host.problems()
-      const refusal = problems.find(isRefusal)
+      const refusal = problems.find(isRefusal) ?? problems.find(isBeyondLoopback)
       if (refusal !== undefined) {
         const text = `the write of '${key}' was applied locally, but cannot reach the cluster: ${refusal.message}. ${refusal.remedy}`
         throw new HearsayError('ERR_HEARSAY_SEED', text, { mayHaveRun: true })

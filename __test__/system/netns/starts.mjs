@@ -240,7 +240,11 @@ export const starts = {
     lab.connect({ m1: { lan: [`${ip(1)}/24`] }, m2: { lan: [`${ip(2)}/24`, 'fd00::2/64'] } })
     await lab.serve('m1')
     const options = { profile: 'lan', bind: '127.0.0.1:0' }
-    const loopback = await lab.serve('m2', [at(1)], { ...options, name: 'loopback' })
+    const refused = await lab
+      .serve('m2', [at(1)], { ...options, name: 'refused' })
+      .then(() => 'started', String)
+    check(/ERR_HEARSAY_BIND.*Set bind/.test(refused), `with only a remote seed: ${refused}`)
+    const loopback = await lab.serve('m2', [at(1), at('127.0.0.1')], { ...options, name: 'loopback' })
     const family = await lab.serve('m2', [at('[fd00::2]')], {
       ...options,
       name: 'family',
