@@ -46,11 +46,22 @@ test('a misspelled variable is rejected while the real one is empty', (t) => {
   })) {
     t.throws(() => environmentOptions({ [misspelled]: 'SECRET', [known]: '' }), {
       code: 'ERR_HEARSAY_OPTION',
-      message: `${misspelled} is set, but hearsay reads ${known}, which is empty. Rename the variable, or unset it`,
+      message: new RegExp(`^${misspelled} is set, but hearsay reads ${known}, which is empty\\.(?!.*SECRET)`),
     })
     t.notThrows(() => environmentOptions({ [misspelled]: '1', [known]: '1' }))
     t.notThrows(() => environmentOptions({ [misspelled]: '' }))
   }
+})
+
+test('the error for a misspelled key or label first gives the step that keeps a running cluster whole', (t) => {
+  const seeded = { HEARSAY_SEEDS: '127.0.0.1:1' }
+  t.throws(() => environmentOptions({ ...seeded, HEARSAY_KEY: 'k' }), {
+    message:
+      /empty\. If the cluster already runs without a key, unset HEARSAY_KEY and set HEARSAY_KEYS=none,/,
+  })
+  t.throws(() => environmentOptions({ ...seeded, HEARSAY_KEYS: 'none', HEARSAY_CLUSTERS: 'a' }), {
+    message: /empty\. If the cluster already runs without a label, unset HEARSAY_CLUSTERS,/,
+  })
 })
 
 test('the variables of Kubernetes services and of the command line are not misspellings', (t) => {

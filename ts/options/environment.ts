@@ -38,13 +38,23 @@ function isNearMiss(name: string, known: string): boolean {
   return distance(name, known) <= (allowsTwo ? 2 : 1)
 }
 
+/** The safe step comes first, because a key or label that is added in a rolling update splits the cluster. */
+function misspellingRemedy(misspelled: string, known: string): string {
+  const rename = 'because a member with one cannot join it. Otherwise rename the variable'
+  if (known === 'HEARSAY_KEYS')
+    return `If the cluster already runs without a key, unset ${misspelled} and set HEARSAY_KEYS=none, ${rename}`
+  if (known === 'HEARSAY_CLUSTER')
+    return `If the cluster already runs without a label, unset ${misspelled}, ${rename}`
+  return 'Unset the variable to keep running without its value, or rename it'
+}
+
 /** Throws if a variable is set whose name is a near miss of an unset one, so that its value would be ignored. */
 function rejectMisspelledVariable(env: NodeJS.ProcessEnv): void {
   const names = Object.keys(env).filter((name) => variable(name, env) !== undefined)
   for (const known of OPTION_VARIABLES.filter((name) => variable(name, env) === undefined)) {
     const misspelled = names.find((name) => isNearMiss(name, known))
     if (misspelled === undefined) continue
-    const text = `${misspelled} is set, but hearsay reads ${known}, which is empty. Rename the variable, or unset it`
+    const text = `${misspelled} is set, but hearsay reads ${known}, which is empty. ${misspellingRemedy(misspelled, known)}`
     throw new HearsayError('ERR_HEARSAY_OPTION', text)
   }
 }
