@@ -67,10 +67,10 @@ export const configuredOptions = (): ClusterOptions | undefined => slot.options 
 
 /**
  * @internal Throws what a start of this process's member would throw about its options, without starting it. A
- * process without options passes, because a module that is loaded later may still configure the member.
+ * process without options passes if it `mayConfigureLater`.
  */
-export function checkProcessOptions(): void {
-  const options = configuredOptions()
+export function checkProcessOptions(mayConfigureLater: boolean): void {
+  const options = configuredOptions() ?? (mayConfigureLater ? undefined : STANDALONE)
   try {
     if (options !== undefined) checkStartOptions(options)
   } catch (error) {

@@ -1,7 +1,8 @@
 // An application instance with a tag-sharing cache handler, but without Next.js itself.
 
 import type { NextCacheHandler } from '../../ts/cache/next/static.js'
-import { Cluster } from '../../ts/index.js'
+import { nextUseCacheHandler } from '../../ts/cache/next/use-cache.js'
+import { Cluster, type ClusterOptions, lazyCluster } from '../../ts/index.js'
 import { CacheHandler, getCluster, setCluster, shareTags, withHearsay } from '../../ts/integrations/next.js'
 import { answer } from '../support/calls.mjs'
 
@@ -46,7 +47,12 @@ answer({
   /** Makes the calls that Next.js makes under `withHearsay`. */
   revalidateAll: (tags: string[]) =>
     Promise.all([CacheHandler.updateTags(tags), new Sharing({}).revalidateTag(tags)]),
-  configure: async (phase: string) => Object.keys(await withHearsay()(phase)),
+  configure: async (phase: string, config?: object) => Object.keys(await withHearsay(config)(phase)),
+  /** Does what `instrumentation.js` does. */
+  register: (options: ClusterOptions) => setCluster(lazyCluster(options)),
+  /** Creates a `'use cache'` handler whose cluster is still starting. */
+  createHandler: () => void nextUseCacheHandler(() => new Promise(() => {})),
+  refreshTags: () => CacheHandler.refreshTags(),
   heard: () => heard,
   known: () => known,
   address: async () => (await getCluster())?.self.address,

@@ -1,3 +1,6 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { MemberProcess } from '../support/member-process.mjs'
 import { unix } from '../support/signals.js'
@@ -5,6 +8,15 @@ import { until } from '../support/until.js'
 
 const instance = (t: ExecutionContext, env: NodeJS.ProcessEnv): Promise<MemberProcess> =>
   MemberProcess.forTest(t, new URL('./next.process.ts', import.meta.url), env)
+
+/** Returns the configuration of a build that has these files. */
+function build(t: ExecutionContext, ...files: string[]): { distDir: string } {
+  const distDir = mkdtempSync(join(tmpdir(), 'hearsay-next-'))
+  t.teardown(() => rmSync(distDir, { recursive: true }))
+  mkdirSync(join(distDir, 'server'))
+  for (const file of ['BUILD_ID', ...files]) writeFileSync(join(distDir, file), '')
+  return { distDir }
+}
 
 test('a revalidation reaches every instance, including one that starts after its origin was killed', async (t) => {
   const a = await instance(t, { HEARSAY_BIND: '127.0.0.1:0' })
@@ -102,12 +114,13 @@ test('tags are shared over a cluster passed to setCluster(), and stay local with
 test('an instance without keys exits when it starts or gets a request, but not during a build', async (t) => {
   const keyless = { HEARSAY_BIND: '0.0.0.0:0' }
   const exited = { message: /ended with 1$/ }
+  const config = build(t)
   const configured = await instance(t, keyless)
-  await t.notThrowsAsync(configured.call('configure', 'phase-production-build'))
-  await t.throwsAsync(configured.call('configure', 'phase-production-server'), exited)
+  await t.notThrowsAsync(configured.call('configure', 'phase-production-build', config))
+  await t.throwsAsync(configured.call('configure', 'phase-production-server', config), exited)
   const manual = await instance(t, keyless)
   await t.throwsAsync(manual.call('get', '/prices'), exited)
-  const standalone = instance(t, { ...keyless, __NEXT_PRIVATE_STANDALONE_CONFIG: '{}' })
+  const standalone = instance(t, { ...keyless, __NEXT_PRIVATE_STANDALONE_CONFIG: JSON.stringify(config) })
   await t.throwsAsync(
     standalone.then((started) => started.call('heard')),
     exited,
@@ -115,9 +128,9 @@ test('an instance without keys exits when it starts or gets a request, but not d
   const trusting = await instance(t, {
     ...keyless,
     HEARSAY_KEYS: 'none',
-    __NEXT_PRIVATE_STANDALONE_CONFIG: '{}',
+    __NEXT_PRIVATE_STANDALONE_CONFIG: JSON.stringify(config),
   })
-  await trusting.call('configure', 'phase-production-server')
+  await trusting.call('configure', 'phase-production-server', config)
   t.is(await trusting.call('get', '/prices'), 'as built')
 })
 
@@ -130,4 +143,42 @@ test('an instance with a misspelled variable or a size without seeds exits, unle
   const own = await instance(t, { ...env, OWN_CLUSTER: env.HEARSAY_SEED })
   await own.call('configure', 'phase-production-server')
   t.is(await own.call('get', '/prices'), 'as built')
+})
+
+test('an instance with seeds in its environment can get its key from instrumentation.js or its own handler', async (t) => {
+  const config = build(t, 'server/instrumentation.js')
+  const env = { HEARSAY_SEEDS: '127.0.0.1:1', __NEXT_PRIVATE_STANDALONE_CONFIG: JSON.stringify(config) }
+  const own = await instance(t, env)
+  await own.call('configure', 'phase-production-server', config)
+  await own.call('configure', 'phase-production-server', {
+    ...build(t),
+    cacheHandlers: { default: 'own.js' },
+  })
+  await own.call('register', { keys: [Buffer.alloc(32, 7).toString('base64')] })
+  t.is(await own.call('get', '/prices'), 'as built')
+  const keyless = await instance(t, env)
+  await t.throwsAsync(keyless.call('get', '/prices'), { message: /ended with 1$/ })
+})
+
+const pm2Worker = (number: number): NodeJS.ProcessEnv => ({ instance_var: 'NUMBER', NUMBER: `${number}` })
+
+test("PM2's second instance exits at its first request if nothing configures its member", async (t) => {
+  for (const call of ['get', 'refreshTags']) {
+    const worker = await instance(t, pm2Worker(1))
+    await t.throwsAsync(worker.call(call, '/prices'), { message: /ended with 1$/ })
+  }
+})
+
+test("PM2's first instance, a build, and a worker with a port or its own cluster do not exit", async (t) => {
+  for (const [env, ...setUp] of [
+    [pm2Worker(0)],
+    [{ NEXT_PHASE: 'phase-production-build' }],
+    [{ HEARSAY_BIND: '127.0.0.1:0' }],
+    [{}, 'register', { bind: '127.0.0.1:0' }],
+    [{}, 'createHandler'],
+  ] as const) {
+    const worker = await instance(t, { ...pm2Worker(1), ...env })
+    if (setUp[0] !== undefined) await worker.call(setUp[0], setUp[1])
+    t.is(await worker.call('get', '/prices'), 'as built')
+  }
 })

@@ -19,8 +19,9 @@ const loadNodeRuntime = (): Promise<typeof import('./next/node-runtime.js')> | u
   process.env.NEXT_RUNTIME === 'edge' ? undefined : import('./next/node-runtime.js')
 
 // The standalone output never calls `withHearsay`, but loads this file as its cache handler when it starts.
-if (process.env.__NEXT_PRIVATE_STANDALONE_CONFIG !== undefined)
-  void loadNodeRuntime()?.then((node) => node.checkEnvironmentAtStart())
+const standaloneConfig = process.env.__NEXT_PRIVATE_STANDALONE_CONFIG
+if (standaloneConfig)
+  void loadNodeRuntime()?.then((node) => node.checkEnvironmentAtStart(JSON.parse(standaloneConfig).distDir))
 
 /**
  * Shares revalidations over your own cluster, instead of one configured by environment variables.
@@ -116,7 +117,9 @@ export function withHearsay(config: NextConfigSource = {}): (...given: unknown[]
   return async (...given) => {
     const own = await (typeof config === 'function' ? config(...given) : config)
     const node = await loadNodeRuntime()
-    if (given[0] === 'phase-production-server') node?.checkEnvironmentAtStart()
+    // The application's own `'use cache'` handler can configure the member.
+    if (given[0] === 'phase-production-server' && own.cacheHandlers?.default === undefined)
+      node?.checkEnvironmentAtStart(own.distDir)
     const handler = node?.handlerPath()
     const external = [...(own.serverExternalPackages ?? []), ...(node?.importNames() ?? [])]
     return {

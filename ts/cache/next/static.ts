@@ -15,6 +15,7 @@ import {
   runningMember,
   whenMemberStarted,
 } from '../../lazy-cluster.js'
+import { useCacheHandlers } from './handlers.js'
 import { type Durations, SharedTags } from './tags.js'
 
 /** The `cacheHandler` interface of Next.js. */
@@ -78,7 +79,7 @@ export function sharedTags(Handler: OwnCacheHandlerClass, context: object): Shar
 export function exitIfMisconfigured(): void {
   if (isNextBuild()) return
   try {
-    checkProcessOptions()
+    checkProcessOptions(useCacheHandlers.exist)
   } catch (error) {
     process.stderr.write(`hearsay: ${messageOf(error)}\n`)
     process.exit(1)

@@ -11,6 +11,7 @@ import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { leaveAtExit } from '../../operation/leave-now.js'
 import type { Cache, CacheCluster } from '../types.js'
+import { useCacheHandlers } from './handlers.js'
 import { finiteSeconds } from './seconds.js'
 
 const SECOND_MS = 1_000
@@ -141,6 +142,7 @@ async function createHandlerState(parts: NextCacheParts | undefined): Promise<Ha
  * request calls it again. If it resolves to `undefined`, nothing is cached.
  */
 export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefined>): NextUseCacheHandler {
+  useCacheHandlers.exist = true
   let opened: Promise<HandlerState | undefined> | undefined
   const parts = async (): Promise<HandlerState | undefined> => {
     const before = opened

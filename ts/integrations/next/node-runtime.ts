@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { cache } from '../../cache/index.js'
@@ -12,12 +13,16 @@ export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache
 export { isNextBuild } from '../../first-use.js'
 export { importNames } from '../../installation.js'
 
+/** Whether the build is found, and has no `instrumentation.js`. `next start DIRECTORY` has it elsewhere. */
+const lacksInstrumentation = (distDir: string): boolean =>
+  existsSync(join(distDir, 'BUILD_ID')) && !existsSync(join(distDir, 'server', 'instrumentation.js'))
+
 /**
- * Exits a starting server whose environment configures a member that cannot start. Other mistakes show only at
- * the first request, because the application may still configure its own member.
+ * Exits a starting server whose environment configures a member that cannot start. If the application may still
+ * configure its own member, mistakes show only at the first request.
  */
-export function checkEnvironmentAtStart(): void {
-  if (configuresMember()) exitIfMisconfigured()
+export function checkEnvironmentAtStart(distDir = '.next'): void {
+  if (configuresMember() && lacksInstrumentation(distDir)) exitIfMisconfigured()
 }
 
 /** Resolves the path of `hearsay/next`, for the Next.js configuration. */
@@ -42,8 +47,9 @@ async function startFallbackMember(): Promise<Cluster> {
  * If there is no such cluster, the entries stay in this process.
  */
 export function useCacheHandler(): NextUseCacheHandler {
+  // Check the options first, because an existing handler counts as the application's own configuration.
+  const tags = tagsOfProcess()
   return nextUseCacheHandler(async () => {
-    const tags = tagsOfProcess()
     await tags.joined()
     const cluster = tags.cluster ?? (await processMember().catch(startFallbackMember))
     return { cluster, pages: cache(cluster, 'next') }
