@@ -1,5 +1,5 @@
 // Tests how locks resume from storage, and what an operator is told meanwhile.
-import { mkdtemp, rm } from 'node:fs/promises'
+import { cp, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
@@ -97,6 +97,23 @@ test('health names the voter whose directory is missing, and a command that work
   const { code, stderr } = await hearsay([...command.split(' '), '--yes'], env)
   t.is(code, 0, stderr)
   t.is(await first.lock('job', () => 'granted', wait), 'granted')
+})
+
+test('health does not tell a member with a copied directory to reconnect itself', async (t) => {
+  const path = await mkdtemp(join(tmpdir(), 'hearsay-test-'))
+  t.teardown(() => rm(path, { recursive: true, force: true }))
+  const start = (directory: string) =>
+    Cluster.start({ name: 'api', storage: { path: join(path, directory) }, logger: {} })
+  await using before = await start('original')
+  await lockWithAllVoters([before])
+  await leaveInTurn([before])
+  await cp(join(path, 'original'), join(path, 'copy'), { recursive: true })
+  await using copy = await start('copy')
+  await until(() => problem(copy, 'no-lock-quorum')?.member === 'api')
+  t.regex(
+    problem(copy, 'no-lock-quorum')?.remedy ?? '',
+    /^Restart api with its original storage directory.* Only if its earlier process has stopped/,
+  )
 })
 
 test('a repeated manual bootstrap does not override a missing directory', async (t) => {

@@ -21,8 +21,8 @@ interface ClusterView {
 }
 
 /** The last sentence of a remedy for a member whose exit is not known. */
-export const forceLeaveAdvice = (name: string): string =>
-  `Only if its process has stopped, because a lock can otherwise have two holders: hearsay force-leave ${quoteForShell(name)}`
+export const forceLeaveAdvice = (name: string, process = 'its process'): string =>
+  `Only if ${process} has stopped, because a lock can otherwise have two holders: hearsay force-leave ${quoteForShell(name)}`
 
 /** The end of a warning about a member that may be a voter. */
 export const FORCE_LEAVE_RISK =

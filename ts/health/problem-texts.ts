@@ -194,7 +194,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
         ],
   'no-lock-quorum': ({ detail, member, facts }) => [
     `no lock can be granted without a quorum: ${detail}`,
-    missingVoterRemedy(member, facts.hadStorage === 0 ? 'its previous address' : ORIGINAL_DIRECTORY),
+    missingVoterRemedy(member, detail, facts.hadStorage === 0 ? 'its previous address' : ORIGINAL_DIRECTORY),
   ],
   'voters-without-storage': ({ detail }) => [
     `this member has \`storage\`, but some voters have none, so locks can need an operator after a crash of all members: ${detail}`,
@@ -373,7 +373,10 @@ export function toProblem(found: Finding): Problem {
 }
 
 /** `member` is empty unless locks wait for that voter, and `forceLeave` ends the wait. */
-function missingVoterRemedy(member: string, directory: string): string {
+function missingVoterRemedy(member: string, detail: string, directory: string): string {
+  // The name now belongs to another process, possibly this one, which needs no reconnecting.
+  if (member && detail.includes(`${member} (an earlier process`))
+    return `Restart ${member} with ${directory}. ${forceLeaveAdvice(member, 'its earlier process')}`
   return member
     ? `Reconnect ${member}, or start it with ${directory}. ${forceLeaveAdvice(member)}`
     : 'Restore the network or the seeds first. If you have confirmed that the missing processes have stopped, run: hearsay recover'
