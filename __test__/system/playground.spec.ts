@@ -58,6 +58,8 @@ async function open(
 const PATIENT = { heartbeatMs: 5_000, threshold: 16, settleMs: 60_000 }
 /** Gossip has stopped after this long. The relay tree pauses for a second before it sends its summaries. */
 const SILENCE_MS = 3_000
+/** A story has several steps, and the playground allows two minutes for each. */
+const STORY_TIMEOUT_MS = 600_000
 const PHONE = { viewport: { width: 390, height: 844 }, reducedMotion: 'reduce' } as const
 
 const textsOf = (page: Page, selector: string): Promise<string[]> => page.locator(selector).allTextContents()
@@ -409,7 +411,7 @@ test('the page writes a key, silences a member until it is dead, and splits and 
 test('a story plays from one click', async (t) => {
   const { page, errors } = await open(t)
   await page.getByRole('button', { name: 'Split and heal' }).click()
-  await page.getByText('Finished.').waitFor()
+  await page.getByText('Finished.').waitFor({ timeout: STORY_TIMEOUT_MS })
   t.true(await page.locator('#trees .node.is-differs').first().isVisible())
   t.deepEqual(errors, [])
 })
@@ -431,7 +433,7 @@ for (const { id, title } of STORIES.filter((story) => story.id !== 'partition'))
     await playground.act({ type: 'story', id })
     const step = () => playground.view.stories.current?.step
     await until(() => step() === null || step()?.includes('has stopped'), {
-      timeoutMs: 600_000,
+      timeoutMs: STORY_TIMEOUT_MS,
       everyMs: 1_000,
     })
     t.is(step(), null)
