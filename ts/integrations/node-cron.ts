@@ -19,6 +19,7 @@ import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 import { internalsOf } from '../internals.js'
 import { hostNumber, optionalTimeoutMs } from './common/host-number.js'
+import { BackgroundRuns, taskNameOf } from './node-cron/background-runs.js'
 
 /**
  * Minimum time for which the cluster remembers that a scheduled run was started. A server whose clock is
@@ -34,13 +35,8 @@ const DRAINING_DELAY_MS = 2_000
 const DEFAULT_TIMEOUT_MS = 30_000
 /** The pause between two checks of a run's claim, lock or completion. */
 const POLL_INTERVAL_MS = 20
-/**
- * Maximum number of runs that a shutdown waits for; older ones are forgotten. node-cron never reports the
- * completion of a background task whose process was killed.
- */
+/** Maximum number of runs that a shutdown waits for; older ones are forgotten. */
 const TRACKED_RUNS_MAX = 65_536
-/** Length of the timestamp suffix that node-cron appends to a task's name, including the colon. */
-const TIMESTAMP_LENGTH = ':2026-01-31T00:00:00.000Z'.length
 
 /** The hooks that node-cron calls around each run of a distributed task. */
 export interface RunCoordinator {
@@ -48,6 +44,11 @@ export interface RunCoordinator {
   shouldRun(key: string, ttlMs: number): Promise<boolean>
   /** Called when the run has finished or failed. */
   onComplete(key: string): Promise<void>
+}
+
+/** The coordinator of a running cluster. `dropped` is the signal of {@link BackgroundRuns.watch}. */
+interface StartedCoordinator extends RunCoordinator {
+  shouldRun(key: string, ttlMs: number, dropped?: AbortSignal): Promise<boolean>
 }
 
 /** Options of {@link runCoordinator}. */
@@ -93,9 +94,16 @@ export function runCoordinator<S extends SchemaShape>(
     timeoutMs: optionalTimeoutMs(options.timeoutMs, 'timeoutMs'),
   }
   const coordinator = new FirstUse(cluster, (started: Cluster<S>) => createCoordinator(started, checked))
+  const backgroundRuns = new BackgroundRuns()
   return {
-    shouldRun: (key, ttlMs) => coordinator.use(({ shouldRun }) => shouldRun(key, ttlMs)),
-    onComplete: async (key) => coordinator.opened?.onComplete(key),
+    async shouldRun(key, ttlMs) {
+      const dropped = backgroundRuns.watch(key)
+      return coordinator.use(({ shouldRun }) => shouldRun(key, ttlMs, dropped))
+    },
+    async onComplete(key) {
+      backgroundRuns.forget(key)
+      await coordinator.opened?.onComplete(key)
+    },
   }
 }
 
@@ -112,7 +120,7 @@ async function pollUntil(isDone: () => boolean, timeoutMs: number): Promise<void
 function createCoordinator<S extends SchemaShape>(
   cluster: Cluster<S>,
   { noOverlap = false, ...options }: RunCoordinatorOptions,
-): RunCoordinator {
+): StartedCoordinator {
   const runs = cluster.namespace('node-cron')
   /** The locks held for the tasks that are running on this server, by task name and scheduled time. */
   const locks = new Map<string, Held>()
@@ -143,10 +151,11 @@ function createCoordinator<S extends SchemaShape>(
   }
 
   /** Acquires a task's lock. Returns false if an earlier run still holds it. */
-  const lock = async (key: string): Promise<boolean> => {
-    const task = key.slice(0, -TIMESTAMP_LENGTH)
+  const lock = async (key: string, signal: AbortSignal | undefined): Promise<boolean> => {
+    const task = taskNameOf(key)
     const deadline = performance.now() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS)
     for (; ; await sleep(POLL_INTERVAL_MS)) {
+      signal?.throwIfAborted()
       try {
         locks.set(key, await runs.lock(task, { timeoutMs: 0 }))
         return true
@@ -159,35 +168,59 @@ function createCoordinator<S extends SchemaShape>(
     }
   }
 
+  const onComplete = async (key: string): Promise<void> => {
+    running.delete(key)
+    const held = locks.get(key)
+    locks.delete(key)
+    await held?.release()
+  }
+
+  /** node-cron logs nothing when it skips a run of a background task. */
+  const warnOfSkip = (key: string, cause = 'node-cron stopped waiting for the choice of a server'): void =>
+    internals.log?.advise(
+      { run: key, cause },
+      'this server skipped a run of a background task',
+      'Check `health()`. node-cron waits only 5 s for a background task: schedule a function to wait longer.',
+    )
+
+  /** Tracks a run until it completes or node-cron drops it. */
+  const begin = (key: string, dropped: AbortSignal | undefined): void => {
+    running.set(key, performance.now())
+    const abandon = (): void => {
+      if (dropped?.reason === 'skipped') warnOfSkip(key)
+      void onComplete(key)
+    }
+    if (dropped?.aborted) abandon()
+    else dropped?.addEventListener('abort', abandon)
+  }
+
   return {
-    async shouldRun(key, lease) {
+    async shouldRun(key, lease, dropped) {
       if (internals.isClosing) return false
-      const leaseMs = hostNumber(lease, 'distributedLease', { max: TTL_MAX_MS })
-      const ttlMs = Math.max(Math.ceil(leaseMs), CLAIM_TTL_MS)
       const wasRunning = isRunning(cluster)
       undecidedRuns++
       try {
+        const leaseMs = hostNumber(lease, 'distributedLease', { max: TTL_MAX_MS })
+        const ttlMs = Math.max(Math.ceil(leaseMs), CLAIM_TTL_MS)
         if (internals.shutdown !== undefined) await yieldToOthers(key)
         // A leaving member can still win a claim while it waits for its lock holders.
         if (wasRunning && internals.locks?.haveEnded) return false
-        const isClaimed = await runs.claim(key, { ...options, ttlMs })
-        if (!isClaimed || (noOverlap && !(await lock(key)))) return false
-        running.set(key, performance.now())
-        return true
+        const isClaimed = await runs.claim(key, { ...options, ttlMs, signal: dropped })
+        if (!isClaimed || (noOverlap && !(await lock(key, dropped)))) return false
+        begin(key, dropped)
+        return !dropped?.aborted
       } catch (error) {
         // This member began to leave the cluster while it was claiming the run, so leave the run to another
         // server.
         if (wasRunning && codeOf(error) === 'ERR_HEARSAY_STOPPED') return false
+        if (dropped?.reason === 'skipped') warnOfSkip(key)
+        if (dropped?.aborted) return false
+        if (dropped !== undefined) warnOfSkip(key, messageOf(error))
         throw error
       } finally {
         undecidedRuns--
       }
     },
-    async onComplete(key) {
-      running.delete(key)
-      const held = locks.get(key)
-      locks.delete(key)
-      await held?.release()
-    },
+    onComplete,
   }
 }

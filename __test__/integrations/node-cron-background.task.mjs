@@ -1,0 +1,2 @@
+// A background task that runs until its process exits.
+export const task = () => new Promise(() => {})
