@@ -3,26 +3,10 @@
 //!
 //! [`Forming`] reads a [`View`] of the members and seeds, drives the locks, and returns [`Action`]s.
 
-mod absent_voters;
-mod balancers;
-mod bootstrap;
-mod calls;
-mod census;
-mod cold_start;
-mod exits;
-mod far_seeds;
-mod first_lock;
-mod founding;
-mod memory;
-mod missed_updates;
-mod objections;
-mod ports;
-mod recovery;
-mod resumption;
-mod saved_term;
-mod silent_seeds;
-mod survivor;
+mod absences;
+mod seeds;
 mod view;
+mod voters;
 
 use std::collections::BTreeMap;
 
@@ -34,24 +18,24 @@ use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::shared::saved_rows::Write;
 use crate::time::{Mono, Now, Second};
-use absent_voters::AbsentVoters;
-use bootstrap::{BootstrapPolicy, DiskWait};
-pub use census::{Census, SeedState};
-pub use cold_start::ColdStart;
-pub use exits::{ExitDetector, Witnesses};
-use far_seeds::FarSeeds;
-use founding::Founding;
-use memory::Memory;
-pub use missed_updates::MissedUpdates;
-use objections::Objections;
-pub use objections::Sign;
-use ports::SeedChecks;
-use recovery::Recovery;
-pub use recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
-use resumption::{LastVoters, Report};
-use saved_term::SavedTerms;
-use silent_seeds::SilentSeeds;
+pub use absences::cold_start::ColdStart;
+pub use absences::missed_updates::MissedUpdates;
+pub use seeds::census::{Census, SeedState};
+use seeds::far_seeds::FarSeeds;
+use seeds::founding::Founding;
+use seeds::memory::Memory;
+use seeds::objections::Objections;
+pub use seeds::objections::Sign;
+use seeds::ports::SeedChecks;
+use seeds::silent_seeds::SilentSeeds;
 pub use view::{Action, Context, LockClock, Observations, View};
+use voters::absent_voters::AbsentVoters;
+use voters::bootstrap::{BootstrapPolicy, DiskWait};
+pub use voters::exits::{ExitDetector, Witnesses};
+use voters::recovery::Recovery;
+pub use voters::recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
+use voters::resumption::{LastVoters, Report};
+use voters::saved_term::SavedTerms;
 
 /// The state machine that forms a cluster.
 #[cfg_attr(feature = "explore", derive(Clone))]

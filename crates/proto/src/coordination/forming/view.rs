@@ -6,7 +6,7 @@ use hearsay_base::RoundTrip;
 use hearsay_locks::Locks;
 use hearsay_locks::types::Time;
 
-use super::exits::Witnesses;
+use super::voters::exits::Witnesses;
 use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::join_status::JoinStatus;

@@ -1,0 +1,300 @@
+//! Applies the census to what needs a whole cluster: the first lock (`L17`), the first claim (`C0`) and backups.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use hearsay_locks::types::{LockRule, MS, Time};
+use hearsay_locks::{Joined, Locks, Vacancy};
+
+use super::bootstrap::ESTABLISHED_AGE;
+use super::exits::is_port_refusal_trusted;
+use crate::coordination::forming::{Action, Census, Context, Forming, SeedState, View};
+use crate::shared::output::SeedCheck;
+use crate::time::Mono;
+
+/// How long claims wait for DNS to list a seed. Resolvers such as CoreDNS repeat "no such name" for 30 s.
+const NEGATIVE_CACHE_WAIT: Duration = Duration::from_secs(45);
+
+/// Time within which members that restart together normally meet.
+const RESTART_TIME: Time = 10_000 * MS;
+
+pub(in crate::coordination::forming) fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
+    is_port_refusal_trusted(seed, &view.roster.me().profile, view.observed.has_interface(seed.ip()))
+        || view.config.locks.experiment_disables(LockRule::LocalRefusal)
+}
+
+fn has_established_seed(View { roster, seeds, .. }: &View<'_>) -> bool {
+    let before = roster.me().profile.generation.0.saturating_sub(ESTABLISHED_AGE / MS);
+    seeds
+        .live_seeds(roster)
+        .into_iter()
+        .filter_map(|id| roster.profile(id))
+        .any(|seed| seed.generation.0 < before)
+}
+
+impl Forming {
+    /// What this member knows about each of its seeds.
+    pub fn census(&self, view: &View<'_>) -> Census {
+        Census::take(view, |at| {
+            if self.ports.is_vacant_for_locks(at) && trusts_refusal(view, at) {
+                SeedState::Stopped
+            } else if self.ports.is_vacant_for_readiness(at) {
+                SeedState::Refusing
+            } else {
+                SeedState::Silent
+            }
+        })
+    }
+
+    /// Records that a join has finished, with or without a seed's response.
+    pub fn handle_join_end(&mut self, cx: &mut Context<'_>) {
+        if self.bootstrap.joined_at() == 0 {
+            self.recall_last_vote(&cx.view, cx.locks);
+        }
+        self.bootstrap.record_join_end(cx.at());
+    }
+
+    /// Records that a lookup has returned new addresses.
+    pub fn handle_new_seeds(&mut self, cx: &mut Context<'_>) {
+        self.bootstrap.record_new_seeds(cx.at(), cx.view.join.is_synced);
+    }
+
+    /// Remembers whether more than half of the seeds are members. Call it before and after the seeds change, and
+    /// when this member becomes synced.
+    pub fn record_census(&mut self, Context { view, .. }: &mut Context<'_>) {
+        if view.join.is_synced {
+            self.objections.record_cluster();
+        }
+        if !self.bootstrap.has_seen_majority() {
+            let census = self.census(view);
+            self.bootstrap.record_census(&census, view.join.is_synced);
+        }
+    }
+
+    /// Whether more than half of the current seeds have been members at one time.
+    pub fn has_seen_majority(&self) -> bool {
+        self.bootstrap.has_seen_majority()
+    }
+
+    /// Whether this member has reached the cluster that its seeds name: it has seen more than half of them, or
+    /// knows a group of voters.
+    pub fn has_reached_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
+        let has_majority = || self.has_seen_majority() || self.census(view).has_majority(view.join.is_synced);
+        locks.term().is_some()
+            || view.join.is_synced && self.bootstrap.has_met_cluster()
+            || !self.is_founding_forbidden(view) && has_majority()
+    }
+
+    /// Whether this member has no peers, or has found only processes on its own machine and no other seed.
+    pub fn lacks_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
+        let ip = view.roster.me().address().ip();
+        let lacks_remote_seeds = || {
+            let state = |at| if trusts_refusal(view, at) { SeedState::Stopped } else { SeedState::Silent };
+            let census = Census::take(view, state);
+            !census.has(SeedState::Live) && !census.missing().is_empty()
+        };
+        view.roster.live_count() <= 1
+            || view.join.is_held
+            || !self.has_reached_cluster(view, locks)
+                && view.roster.live_profiles().all(|profile| profile.address.ip() == ip)
+                && lacks_remote_seeds()
+    }
+
+    /// Whether this member has probably found the members at all its seeds. Until then, it keeps checking their
+    /// ports.
+    pub fn has_met(&mut self, cx: &mut Context<'_>) -> bool {
+        if !self.bootstrap.has_met() {
+            cx.locks.request_seed_check(cx.at());
+            self.check_unseen_seeds(cx);
+            let View { roster, seeds, .. } = cx.view;
+            let is_member = |seed| seeds.live_at(seed, roster).is_some();
+            let refused_at = (!self.ports.is_empty()).then(|| self.ports.all_refused_at(is_member));
+            let census = self.census(&cx.view);
+            self.bootstrap.record_search(cx.at(), &census, refused_at, cx.view.config);
+        }
+        self.bootstrap.has_met()
+    }
+
+    /// Whether this member has waited long enough for the members that may know of earlier claims (`C0`).
+    pub fn may_claim(&mut self, cx: &mut Context<'_>) -> bool {
+        if !self.bootstrap.may_claim()
+            && self.has_met(cx)
+            && !self.awaits_listing(cx.now.mono, &cx.view, cx.locks)
+        {
+            let (now, view) = (cx.now.mono, &cx.view);
+            let (census, is_new) = (self.census(view), !has_established_seed(view));
+            // Workers of earlier starts stay saved for a day. A single machine must not wait for them each time.
+            let successors = if is_new {
+                view.seeds.successors(view.roster, census.has_several_seeds(), &self.memory.left)
+            } else {
+                Vec::new()
+            };
+            cx.actions
+                .extend(self.disk_wait.take_comparisons(now, &successors).into_iter().map(Action::Compare));
+            // The member that bootstrapped a group has already waited for calls.
+            let awaits_calls = is_new && self.may_precede_bootstrap(cx);
+            let awaits_disks = self.disk_wait.is_waiting(now, &successors);
+            self.bootstrap.record_claim_waits(&census, awaits_calls, awaits_disks);
+        }
+        self.bootstrap.may_claim()
+    }
+
+    /// Whether the first claim waits, because DNS may be hiding the other members behind a cached "no such name".
+    pub fn awaits_listing(&self, now: Mono, view: &View<'_>, locks: &Locks) -> bool {
+        let since = view.seeds.unlisted_since();
+        let has_found_cluster =
+            self.has_seen_majority() || locks.term().is_some() || view.seeds.has_found_peer(view.roster);
+        // A directory that remembers other hosts shows that the empty answer is wrong, however long it lasts.
+        let is_doubted = now < since + NEGATIVE_CACHE_WAIT || self.memory.count_hosts(view) > 1;
+        since <= now && is_doubted && !has_found_cluster && !self.bootstrap.may_claim()
+    }
+
+    /// Reports to the locks whether this member may bootstrap a group. Call it before each lock request, because
+    /// a lone member may bootstrap during that call.
+    pub fn update_locks(&mut self, cx: &mut Context<'_>) {
+        let is_bootstrapping = cx.locks.needs_unknown_seeds_at(cx.at());
+        self.memory.was_last_voter &= is_bootstrapping;
+        let counts = is_bootstrapping && !self.presumes_seeds_dead(cx);
+        let unknown_seeds = if counts { self.unknown_seeds(&cx.view).len() } else { 0 };
+        let joined = self.check_unseen_seeds(cx);
+        cx.locks.set_joined(joined, unknown_seeds);
+    }
+
+    /// Whether missing seeds do not count, because `locks.presumeDeadAfterMs` has passed since the join (`L14`).
+    pub(super) fn presumes_seeds_dead(&self, cx: &Context<'_>) -> bool {
+        self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
+    }
+
+    /// The seeds that are no live members, but at which a process may be running. During a DNS outage, a name stands
+    /// for its last addresses.
+    pub fn missing_seeds(&self, view: &View<'_>) -> Vec<String> {
+        let mut missing = self.census(view).missing();
+        missing.retain(|seed| !view.seeds.last_listed_only_members(seed, view.roster));
+        missing
+    }
+
+    /// Whether [`RESTART_TIME`] has passed since the join.
+    pub fn is_restart_overdue(&self, at: Time) -> bool {
+        at >= self.bootstrap.joined_at() + RESTART_TIME
+    }
+
+    /// The seeds that this member has never seen as members, but at which a process may be running.
+    pub fn unknown_seeds(&self, view: &View<'_>) -> Vec<String> {
+        let mut unknown = self.census(view).missing();
+        if !unknown.is_empty() {
+            let (me, known) = (view.roster.me().address(), self.exits.addresses().collect());
+            unknown.retain(|seed| !view.seeds.is_known(me, seed, &known));
+        }
+        unknown
+    }
+
+    /// Whether this member may bootstrap a group of voters, or agree to a peer's bootstrap. Even a resumption or an
+    /// operator's bootstrap needs more than half of the seeds that may be running.
+    fn may_bootstrap(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.is_founding_forbidden(&cx.view) {
+            return false;
+        }
+        if cx.locks.term().is_some() {
+            self.objections.is_restarting = false;
+            return true;
+        }
+        self.record_census(cx);
+        self.awaited_for_locks(&cx.view).is_none()
+            && (self.has_seen_majority() || cx.view.join.is_synced && self.presumes_seeds_dead(cx))
+    }
+
+    /// Updates the list of seeds whose ports are checked. Returns the progress of the join and the results of those
+    /// checks, from which the locks decide whether to bootstrap a group of voters.
+    fn check_unseen_seeds(&mut self, cx: &mut Context<'_>) -> Joined {
+        let view = cx.view;
+        let View { roster, seeds, .. } = view;
+        if cx.locks.lacks_group_at(cx.at()) {
+            self.ports.set(view.addresses_to_find());
+            let is_name = |seed: &String| seed.parse::<SocketAddr>().is_err();
+            let has_unresolved = !seeds.are_resolved() && self.unknown_seeds(&view).iter().any(is_name);
+            self.ports.set_unresolved(has_unresolved);
+        }
+        let (joining_members, vacancy) = if cx.locks.needs_seed_check() {
+            self.ports
+                .summarize_results(|seed| seeds.live_at(seed, roster), |seed| trusts_refusal(&view, seed))
+        } else {
+            (Vec::new(), Vacancy::Unknown)
+        };
+        // A lone member delays its readiness, because its seeds might still start. Locks need not wait for that if
+        // all seeds were found closed after the join.
+        let is_alone = roster.live_count() == 1
+            && seeds.are_resolved()
+            && matches!(vacancy, Vacancy::At(at) if at > self.bootstrap.joined_at());
+        let may_bootstrap = self.may_bootstrap(cx);
+        let is_presumed = self.presumes_seeds_dead(cx) && !cx.locks.is_bootstrap_manual();
+        let needs_seeds = cx.locks.lacks_group()
+            && !is_presumed
+            && !view.config.locks.experiment_disables(LockRule::EverySeed)
+            && !view.config.locks.experiment_disables(LockRule::SavedVoters);
+        // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks wait for
+        // those themselves before they bootstrap.
+        let has_state = view.join.is_synced_or_matched && !view.join.is_held;
+        Joined {
+            ready: may_bootstrap && (has_state || is_alone),
+            objects: !may_bootstrap && !view.config.locks.experiment_disables(LockRule::OwnCensus),
+            at: self.bootstrap.joined_at(),
+            awaits_calls: self.awaits_calls(cx),
+            lacks_seeds: needs_seeds && !self.missing_seeds(&view).is_empty(),
+            seeds: if needs_seeds { Vec::from_iter(seeds.live_seeds(roster)) } else { Vec::new() },
+            is_on_network: !roster.me().address().ip().is_loopback(),
+            sees_all: self.ports.sees_all(),
+            are_all_back: self.are_all_back(&view, cx.locks),
+            missing_voters_heard_at: self.missing_voters_heard_at(&view, cx.locks),
+            vacancy,
+            joining_members,
+            resumption: self.refresh_resumption(cx),
+            must_resume: !is_presumed && self.must_resume(&view, cx.locks),
+        }
+    }
+
+    /// The addresses whose ports the host must check, because the locks or this member's readiness depend on
+    /// whether a process runs there. Call it after each input.
+    pub fn take_port_checks(&mut self, cx: &mut Context<'_>) -> Vec<SeedCheck> {
+        let is_join_waiting = self.waits_for_seeds(&cx.view);
+        if is_join_waiting && cx.locks.term().is_none() {
+            self.ports.set(cx.view.addresses_to_find());
+            let census = self.census(&cx.view);
+            self.record_vacancy(cx.now.mono, &census);
+        }
+        let is_lock_waiting = cx.locks.needs_seed_check();
+        if !is_lock_waiting && !is_join_waiting {
+            return Vec::new();
+        }
+        self.ports.take_checks(cx.at(), is_lock_waiting)
+    }
+
+    /// While a lock request waits for seeds, tries to join the seeds whose ports were not found closed. Members
+    /// that started at the same moment may have formed separate clusters. The lock would otherwise wait until a
+    /// periodic contact merges them (`J4`).
+    pub fn search_open_seeds(&mut self, cx: &mut Context<'_>) {
+        if cx.locks.needs_seed_check() {
+            let open = self.ports.take_possibly_running_seeds(cx.at());
+            cx.actions.extend(open.into_iter().map(Action::Search));
+        }
+    }
+
+    /// Handles a port check that found an address that accepts connections and closes them, like a proxy without a
+    /// backend.
+    pub fn handle_empty_proxy(&mut self, check: SeedCheck) {
+        self.ports.handle_closed(check);
+    }
+
+    /// Handles a port check that found both the UDP and the TCP port closed.
+    pub fn handle_ports_closed(&mut self, cx: &mut Context<'_>, check: SeedCheck) {
+        self.with_exits(cx, |exits, cx| exits.handle_ports_closed(cx, check.at));
+        if !check.is_tcp_enough && trusts_refusal(&cx.view, check.at) {
+            self.saved_term.handle_ports_closed(check.at);
+        }
+        if cx.view.config.locks.experiment_disables(LockRule::PortsProveNothing) {
+            self.trust_closed_ports(cx, check.at);
+        }
+        if !check.is_tcp_enough && self.ports.handle_refused(check) {
+            self.run_lock_timers(cx);
+        }
+    }
+}
