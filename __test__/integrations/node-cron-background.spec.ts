@@ -126,7 +126,9 @@ for (const signal of ['SIGKILL', 'SIGTERM'] as const) {
     const task = schedule(t, signal, TASK_FILE, runCoordinator(a, options))
     let [starts, skips] = [0, 0]
     task.on('execution:started', () => void starts++)
-    task.on('execution:skipped', () => void (skips += starts))
+    task.on('execution:skipped', () => {
+      skips += starts
+    })
     await until(() => skips >= 2)
     t.true(await isLocked(a, signal))
     t.is(starts, 1)
