@@ -14,7 +14,7 @@ pub use ledger::Ledger;
 pub use own_writes::OwnWrites;
 pub use pulls::{PullContext, Pulls};
 
-/// How long a write is passed on. A member that lacks it for longer was absent, and must catch up first (`S15`).
+/// How long grants list a write. A member that lacks it for longer was absent, and must catch up first (`S15`).
 const RETENTION: Duration = Duration::from_secs(15);
 /// Expired rows are freed this much later, so that one timer frees many.
 const TRIM_DELAY: Duration = Duration::from_secs(1);

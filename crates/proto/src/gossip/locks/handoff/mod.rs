@@ -103,7 +103,7 @@ impl Gossip {
         self.handoff.coordinator == Some(self.roster.my_id())
     }
 
-    /// Passes on the writes under a lock. Call it before the locks release that lock.
+    /// Hands over the writes under a lock. Call it before the locks release that lock.
     pub(super) fn release_writes(&mut self, now: Now, request: u64) {
         let lock = self.handoff.requests.get(&request).map(|request| request.lock);
         let release =
@@ -116,7 +116,7 @@ impl Gossip {
         }
     }
 
-    /// Passes on the writes under all locks, and has the coordinator copy them, because this member leaves.
+    /// Hands over the writes under all locks, and has the coordinator copy them, because this member leaves.
     pub(super) fn release_writes_for_leave(&mut self, now: Now) {
         for request in self.handoff.own.held_requests() {
             self.release_writes(now, request);

@@ -106,7 +106,7 @@ impl Gossip {
         }
     }
 
-    /// Records that a peer has requested rows or entries. If it is the coordinator, the copy is under way.
+    /// Records that a peer has requested rows or entries. If it is the coordinator, the copy is in progress.
     pub(super) fn record_copy_progress(&mut self, from: MemberId) {
         if let Some(pending) = self.handoff.report.as_mut().filter(|_| self.handoff.coordinator == Some(from))
         {
