@@ -88,7 +88,7 @@ test('a member that cannot reach its seeds prints the problem to stderr once', a
 })
 
 test('a member on loopback does not start if all its seeds are on other machines', async (t) => {
-  const seeds = [REMOTE, '192.0.2.2:7946']
+  const seeds = [REMOTE, '203.0.113.1:7946']
   for (const options of [{ seeds }, { seeds: async () => seeds }, { seeds, bind: 'localhost:0' }]) {
     await t.throwsAsync(Cluster.start({ ...options, joinTimeoutMs: 5_000 }), {
       code: 'ERR_HEARSAY_BIND',

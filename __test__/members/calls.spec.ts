@@ -59,7 +59,7 @@ test('observe() provides phi for an unmonitored member until it is cancelled', a
 })
 
 test('log lines carry the cluster and the member name, and a logger that throws does not stop the member', async (t) => {
-  const lines: [string, { cluster?: string; name?: string }, string][] = []
+  const lines: [string, { cluster?: string; self?: string }, string][] = []
   const level = (name: string) => (fields: object, message: string) =>
     void lines.push([name, fields, message])
   const logger = { debug: level('debug'), info: level('info'), warn: level('warn'), error: level('error') }
@@ -72,7 +72,7 @@ test('log lines carry the cluster and the member name, and a logger that throws 
   }
   const line = lines.find(([, , message]) => message === 'a responder failed')
   t.is(line?.[0], 'warn')
-  t.like(line?.[1], { cluster: 'prod', name: 'a', topic: 'disk-free' })
+  t.like(line?.[1], { cluster: 'prod', self: 'a', topic: 'disk-free' })
 
   const ended = await child(`
     const logger = { warn: () => { throw new Error('a full disk') } }
