@@ -100,11 +100,14 @@ function restart(kind: Injected['kind'], slots: number[], changes: Partial<Topol
   }
 }
 const outage = fault('dns', [0, 1, 2, 3], 5_000, 60_000)
-const workers = { hosts: [0, 1, 2, 2], pods: [0, 1, 2, 2] }
+const diskless = { seedsBy: 'dns', storage: false } as const
+const workers = { hosts: [0, 1, 2, 2], pods: [0, 1, 2, 2], storage: false }
 
-test('a DNS outage allows a second group only if most seeds start during it', (t) => {
-  t.false(restart('crash', [3], { seedsBy: 'dns' }, outage).secondGroup)
-  t.true(restart('crash', [0, 1], { seedsBy: 'dns' }, outage).secondGroup)
+test('a DNS outage allows a second group only if all seeds start during it without storage', (t) => {
+  t.false(restart('crash', [0, 1, 3], diskless, outage).secondGroup)
+  t.true(restart('crash', [0, 1, 2], diskless, outage).secondGroup)
+  t.false(restart('crash', [0, 1, 2], { ...diskless, storage: true }, outage).secondGroup)
+  t.true(restart('crash', [0, 1], { ...diskless, storage: true, older: [1] }, outage).secondGroup)
 })
 
 test('a request between members of the core may not fail, whatever happens to others', (t) => {
@@ -139,8 +142,8 @@ test('a call that began in an earlier episode may fail because of a later one', 
 
 test('workers that share a port count as one seed', (t) => {
   t.false(restart('crash', [2, 3], workers, outage).secondGroup)
-  t.false(restart('crash', [1, 2], workers, outage).secondGroup)
-  t.true(restart('crash', [1, 2, 3], workers, outage).secondGroup)
+  t.false(restart('crash', [0, 1, 2], workers, outage).secondGroup)
+  t.true(restart('crash', [0, 1, 2, 3], workers, outage).secondGroup)
 })
 
 test('a worker may fail to start only while the other worker does not answer', (t) => {
@@ -159,7 +162,8 @@ test('a worker may fail to start only while the other worker does not answer', (
 test('seeds that move together excuse a second group only if they vanished', (t) => {
   const moving = { seedsBy: 'function', newAddresses: true } as const
   t.false(restart('seeds', [0, 1, 2], moving).secondGroup)
-  t.true(restart('lost', [0, 1], moving).secondGroup)
+  t.false(restart('lost', [0, 1], moving).secondGroup)
+  t.true(restart('lost', [0, 1, 2], moving).secondGroup)
 })
 
 test('older members excuse neither a second group nor the loss of flushed values', (t) => {
@@ -172,7 +176,7 @@ test('older members excuse neither a second group nor the loss of flushed values
 test('a long episode cancels checks only at its exits, and until two groups must have merged', (t) => {
   const full = fault('bytes', [0, 1, 2, 3], 5_000, 200_000)
   const hidden = fault('dns', [0, 1, 2, 3], 5_000, 25_000)
-  const { losses } = restart('crash', [0, 1], { seedsBy: 'dns' }, hidden, full)
+  const { losses } = restart('crash', [0, 1, 2], diskless, hidden, full)
   const write = (at: number) => call('update', 'c', at)
   t.deepEqual([losses.mayLose(write(9_000), 30_000), losses.mayLose(write(25_000), 150_000)], [true, false])
   t.deepEqual(losses.secondGroups, [{ start: 20_000, end: 55_000 }])
@@ -194,7 +198,7 @@ test('the loss of one of three hosts or zones needs no operator', (t) => {
 
 test('a pause excuses a second group only if no other running member reaches the restarted seeds', (t) => {
   const paused = (slots: number[]) =>
-    restart('seeds', [0, 1], { seeds: 2 }, fault('pause', slots, 19_000, 30_000)).secondGroup
+    restart('seeds', [0, 1], { seeds: 2, storage: false }, fault('pause', slots, 19_000, 30_000)).secondGroup
   t.false(paused([3]))
   t.true(paused([2, 3]))
 })

@@ -1,6 +1,6 @@
 import test from 'ava'
 import type { Call, Injected } from '../history.js'
-import { call, fault, found, judge, killed, run, type Sketch, topologyWith } from './fixture.js'
+import { call, fault, found, killed, run, type Sketch, topologyWith } from './fixture.js'
 import { checkLocks } from './locks.js'
 import { checkUpdates } from './updates.js'
 
@@ -50,14 +50,13 @@ test('each violation of locks, leaders and claims is noticed', (t) => {
   for (const [text, history] of broken) t.regex(found(checkLocks, history), text)
 })
 
-test('two holders after a restart of most seeds are excused only if a member was unreachable', (t) => {
+test('two holders after a restart of most seeds are not excused, even behind a partition', (t) => {
   const calls = [
     { ...held(2, 60), run: 'a2' },
     { ...held(1, 61), run: 'c' },
   ]
   t.regex(found(checkLocks, seedsRestart(calls)), /mutual exclusion/)
-  const { violations, tallies } = judge(checkLocks, seedsRestart(calls, fault('partition', [2], 45, 70)))
-  t.deepEqual([violations, tallies], [[], { 'lock: mutual exclusion': { cancelled: 2 } }])
+  t.regex(found(checkLocks, seedsRestart(calls, fault('partition', [2], 45, 70))), /mutual exclusion/)
 })
 
 test('histories that keep the guarantees of updates pass', (t) => {

@@ -18,15 +18,19 @@ export interface Loss extends Span {
   keepsFlushed?: boolean
 }
 
-/** "With automatic bootstrap, running members reach restarted seeds within about a second." */
+/** "A seed's directory names the voters, or every running voter is a seed." */
 function secondGroupsIn(episode: Span, timeline: Timeline, core: Core): Span[] {
   const { runs, topology } = timeline.history
   const seeds = runs.filter((run) => isSeed(topology, run.slot) && overlap(episode, instant(run.start)))
-  // Workers that share a port count as one seed.
-  const areMost = (some: Run[]) => {
+  const hasDirectories = topology.storage && !timeline.hasFault({ ...episode, start: -NEVER }, ['lost'])
+  const canBootstrap = (some: Run[]) => {
+    // Workers that share a port count as one seed.
     const isWhole = (pod: number) =>
       wholePods(topology, [pod]).every((slot) => some.some((run) => run.slot === slot))
-    return 2 * podsOf(topology).filter(isWhole).length > topology.seeds
+    const count = podsOf(topology).filter(isWhole).length
+    // The previous release needs only most seeds, even with `storage`.
+    if (some.some(({ isOlder }) => isOlder)) return 2 * count > topology.seeds
+    return count === topology.seeds && !hasDirectories
   }
   const spared = core.sparedIn(episode)
   const hidden = seeds.filter(({ slot, start }) =>
@@ -55,7 +59,7 @@ function secondGroupsIn(episode: Span, timeline: Timeline, core: Core): Span[] {
   const ends = timeline.during(episode, [...HIDING, ...RESTARTS]).map(({ end }) => end)
   const mergedAt = timeline.after(Math.max(episode.start, ...ends), recoveryMs(topology), timeline.frozen)
   return [hidden, ...moved]
-    .filter(areMost)
+    .filter(canBootstrap)
     .map(([first]) => ({ start: (first as Run).start, end: Math.min(mergedAt, episode.end) }))
 }
 
