@@ -6,7 +6,6 @@ import { appendFileSync, readdirSync, readFileSync, renameSync, rmSync, writeFil
 import { dirname, join, posix } from 'node:path'
 import { brotliCompressSync } from 'node:zlib'
 import { build, transform } from 'esbuild'
-import { BUNDLED } from './bundled.mjs'
 import { generate } from './generate.mjs'
 import { livePage, playgroundPage } from './pages.mjs'
 import { ROOT, run, tools } from './tools.mjs'
@@ -147,11 +146,7 @@ function bundle(options) {
     outdir: 'dist',
     bundle: true,
     // Users install the libraries that integrations are for.
-    external: [
-      manifest.name,
-      ...Object.keys(manifest.devDependencies),
-      ...Object.keys(manifest.peerDependenciesMeta),
-    ].filter((name) => !BUNDLED.includes(name)),
+    external: [manifest.name, ...Object.keys(manifest.peerDependenciesMeta)],
     // ES modules need no wrapper.
     mainFields: ['module', 'main'],
     splitting: true,

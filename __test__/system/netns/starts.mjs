@@ -112,9 +112,11 @@ export const starts = {
   'start: one of three seeds, the ports of the others refuse': on(3, async (lab) => {
     const one = await lab.serve('m1', seeds)
     await until([one], 'ready', ([it]) => it.isReady && it.serves)
+    const two = [one, await lab.serve('m2', seeds)]
     await sleep(8_000)
-    check(!(await one.call('status')).leads, 'leads, though the refusals may come from a firewall')
-    return workInTurn([one, await lab.serve('m2', seeds)])
+    const isLed = (await statuses(two)).some(({ leads }) => leads)
+    check(!isLed, 'leads, though the refusals may come from a firewall')
+    return workInTurn([...two, await lab.serve('m3', seeds)])
   }),
 
   'start: one of three seeds, the others are silent': on(1, async (lab) => {
@@ -225,9 +227,10 @@ export const starts = {
   }),
 
   'start: two new ones, cut off from three old ones': on(5, async (lab) => {
-    await lab.names({ 'web.lab': [1, 2, 3, 4, 5].map(ip) })
+    await lab.names({ 'web.lab': [1, 2, 3].map(ip) })
     const old = await cluster(lab, [1, 2, 3], [at('web.lab')])
     cutApart(lab, [1, 2, 3], [4, 5])
+    await lab.names({ 'web.lab': [1, 2, 3, 4, 5].map(ip) })
     const fresh = await serve(lab, [4, 5], [at('web.lab')])
     await until(fresh, 'ready', (both) => both.every((one) => one.isReady))
     await sleep(8_000)
