@@ -52,11 +52,11 @@ export class BackgroundRuns {
   #taskOf(key: string): Task | undefined {
     const name = taskNameOf(key)
     const date = new Date(key.slice(name.length + 1))
-    const tasks = [...new Set(this.#builds.flatMap((build) => [...(build?.getTasks().values() ?? [])]))]
-    const due = tasks.filter(
-      (task) => task.name === name && task.getStatus() !== 'stopped' && task.match(date),
-    )
-    return due.length === 1 ? due[0] : undefined
+    const due = new Set<Task>()
+    for (const build of this.#builds)
+      for (const task of build?.getTasks().values() ?? [])
+        if (task.name === name && task.getStatus() !== 'stopped' && task.match(date)) due.add(task)
+    return due.size === 1 ? [...due][0] : undefined
   }
 
   #observe(task: Task, child: ChildProcess): void {
