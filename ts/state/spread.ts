@@ -27,7 +27,7 @@ const version = only<string>(
 
 const spreadOptions = object({ timeoutMs, signal, others: memberCount, version }, { members: 'others?' })
 
-/** The checked options of `state.spread`. */
+/** @internal The checked options of `state.spread`. */
 export interface Spread extends Wait {
   /** How many other members must acknowledge the write; undefined for all live members. */
   others: number | undefined
@@ -36,7 +36,7 @@ export interface Spread extends Wait {
   fence?: CheckedFence | undefined
 }
 
-/** Checks the options of `state.spread`. */
+/** @internal Checks the options of `state.spread`. */
 export function checkSpread(options: unknown, call: string): Spread {
   return { others: undefined, ...spreadOptions(options ?? {}, call) }
 }
