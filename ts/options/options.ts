@@ -265,9 +265,9 @@ export interface ClusterOptions {
          */
         presumeDeadAfterMs?: number | undefined
         /**
-         * With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
-         * an operator does, which rules out a split brain (docs/production/quorum.md#bootstrap-manually).
-         * With `storage` that is needed only once: after a restart of all members, locks resume when the
+         * With `'auto'`, the first member that needs a lock bootstraps the group of voters, once every seed
+         * is a member. With `'manual'`, an operator does (docs/production/quorum.md#bootstrap-manually). With
+         * `storage` that is needed only once: after a restart of all members, locks resume when the
          * directories of the last voters are back. A member without the option follows the members that have
          * it. Default `'auto'`.
          */

@@ -332,8 +332,8 @@ options! {
         /// then hold the same lock. In a cluster of three or more, a member that reaches no peer waits a minute
         /// longer. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
-        /// With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
-        /// an operator does, which rules out a split brain (docs/production/quorum.md#bootstrap-manually). With
+        /// With `'auto'`, the first member that needs a lock bootstraps the group of voters, once every seed
+        /// is a member. With `'manual'`, an operator does (docs/production/quorum.md#bootstrap-manually). With
         /// `storage` that is needed only once: after a restart of all members, locks resume when the directories of
         /// the last voters are back. A member without the option follows the members that have it.
         pub bootstrap: Bootstrap = Bootstrap::Auto => "locks.bootstrap",
