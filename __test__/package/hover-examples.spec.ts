@@ -24,8 +24,8 @@ const online: import('hearsay/presence').Presence<{ name: string }>
 const server: import('node:http').Server
 const socket: import('node:net').Socket
 class AppModule {}
-function charge(fence: { partition?: string; token: number; signal: AbortSignal }): Promise<void>
-function runDueJobs(fence: { token: number; signal: AbortSignal }): Promise<void>
+function charge(fence: { token: number; signal: AbortSignal }): Promise<void>
+function runDueJobs(fence: { partition?: string; token: number; signal: AbortSignal }): Promise<void>
 function findUser(id: string): Promise<{ name: string } | undefined>
 function sendReport(day: string): Promise<void>
 `
