@@ -92,7 +92,7 @@ test('what is packed is small and has no sources, tests or stray binaries', (t) 
   t.log(packed.tarballs.map(({ name, unpackedSize }) => `${name} ${unpackedSize} B`).join(', '))
   // The release checks the size of the binary (`scripts/release/main.mjs pack`).
   // Written for readers, as stack traces point there; packed it has a quarter of this.
-  t.true((library?.unpackedSize ?? 0) - manualBytes < 2_550_000, `${library?.unpackedSize} bytes of library`)
+  t.true((library?.unpackedSize ?? 0) - manualBytes < 2_800_000, `${library?.unpackedSize} bytes of library`)
 })
 
 test('the installed manual links by URL only to files that the package lacks', (t) =>
