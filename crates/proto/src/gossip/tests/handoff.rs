@@ -230,6 +230,17 @@ fn slow_very_many_and_very_large_writes_are_passed_on() {
 }
 
 #[test]
+fn requested_writes_do_not_fill_the_queue_of_a_slow_stream() {
+    let mut world = cluster();
+    world.frame_delay = ms(150);
+    with_lock(&mut world, 1, |world| write(world, 1, 100, 1, 2_000));
+    expect_under_lock(&mut world, 2, 100, 1);
+    for host in &mut world.hosts {
+        assert_eq!(Vec::from_iter(host.gossip.take_reached_limits()), []);
+    }
+}
+
+#[test]
 fn a_large_write_does_not_wait_for_a_lost_host_that_announced_it() {
     let mut world = cluster();
     // This opens the stream from 2 to 4.

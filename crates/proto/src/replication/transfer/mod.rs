@@ -225,6 +225,13 @@ impl Transfer {
         }
     }
 
+    /// Whether half of the send queue to `to` is in use. The rest is for messages that have no other route.
+    pub fn is_crowded(&self, to: MemberId, roster: &Roster) -> bool {
+        let stream =
+            roster.profile(to).and_then(|peer| self.streams.get(self.by_address.get(&peer.address)?));
+        stream.is_some_and(|stream| 2 * stream.queue.len() >= QUEUED_MESSAGES_MAX)
+    }
+
     /// Whether a message of the application may occupy the outgoing stream to `address`.
     fn admits_message_to(&mut self, address: SocketAddr) -> bool {
         let others = self.streams.values().filter(|s| s.address != address && s.has_application_messages());

@@ -149,12 +149,13 @@ impl Stream {
         waiting + usize::from(self.sending_record || leaving)
     }
 
-    /// Whether this direct message or query answer is already queued or being sent. Both kinds are retried
-    /// until acknowledged, so duplicates are common.
+    /// Whether this direct message, query answer or requested write is already queued or being sent. These
+    /// are retried, so duplicates are common.
     pub(super) fn has_queued_duplicate(&self, message: &Message) -> bool {
         let same = |other: &Message| match (message, other) {
             (Message::DirectTo { seq: a, .. }, Message::DirectTo { seq: b, .. }) => a == b,
             (Message::Answer { query: a, .. }, Message::Answer { query: b, .. }) => a == b,
+            (Message::WritesRecord(a), Message::WritesRecord(b)) => a == b,
             _ => false,
         };
         self.queue.iter().any(|o| matches!(o, QueuedItem::Push { message, .. } if same(message)))

@@ -125,7 +125,9 @@ impl Gossip {
             let Some(entry) = self.store.entry_at(write.key_hash) else { continue };
             if self.updates.fits_datagram(&entry) {
                 self.post(from, Message::entry(HOP_COLD, entry), Class::Members);
-            } else if entry.value.len() <= PUSHED_BYTES_MAX || std::mem::take(&mut is_stalled) {
+            } else if !self.transfer.is_crowded(from, &self.roster)
+                && (entry.value.len() <= PUSHED_BYTES_MAX || std::mem::take(&mut is_stalled))
+            {
                 self.transfer.send(now, from, Message::WritesRecord(Record::Entry(entry)), &self.roster);
             } else {
                 let ids = vec![self.store.rumor_of(&entry)];
