@@ -2,6 +2,7 @@
 
 const load = (path: string) => import(new URL(`../../dist/${path}.js`, import.meta.url).href)
 
+export const { Cluster }: typeof import('../../ts/index.js') = await load('index')
 export const { cache, KeyvStore, nextUseCacheHandler }: typeof import('../../ts/cache/index.js') =
   await load('cache/index')
 export const { counters }: typeof import('../../ts/counters/index.js') = await load('counters/index')

@@ -8,7 +8,12 @@ const { redis: missing } = await prepare(['redis'])
 if (missing !== undefined) throw new Error(`the benchmark needs Redis: ${missing}`)
 
 // Imported after the build, because they load the built library.
-const modules = await Promise.all([import('./scans.js'), import('./stores.js'), import('./transports.js')])
+const modules = await Promise.all([
+  import('./scans.js'),
+  import('./storage.js'),
+  import('./stores.js'),
+  import('./transports.js'),
+])
 const tasks: Record<string, Task> = Object.assign({}, ...modules.map(({ TASKS }) => TASKS))
 const names = options.only === undefined ? Object.keys(tasks) : someOf(Object.keys(tasks))(options.only)
 

@@ -405,8 +405,8 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   }
 
   #checkForPause(now: number): void {
-    // This runs the listener of `onResume`. A block that requires a reset includes no such call, so the first
-    // check after it makes one, while most cache hits avoid the addon.
+    // `ownEpisode` asks the addon whether the event loop was blocked, and runs the `onResume` listener if so. Once per
+    // tick is enough, because only a longer block requires a reset. Most cache hits thus avoid the addon.
     if (now - this.#lastBlockCheckAt >= TICK_INTERVAL_MS) {
       this.#lastBlockCheckAt = now
       this.#view.ownEpisode()

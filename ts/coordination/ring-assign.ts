@@ -73,6 +73,7 @@ export function assignKeys(
  * than sorting strings.
  */
 function distinctByRank(keys: readonly string[], ranks: Uint32Array): Uint32Array {
+  // Each number has a key's rank in its high bits, and its index in the low bits.
   const packed = new Float64Array(keys.length)
   for (let index = 0; index < keys.length; index++)
     packed[index] = (ranks[index] as number) * INDEX_RANGE + index
@@ -86,6 +87,7 @@ function distinctByRank(keys: readonly string[], ranks: Uint32Array): Uint32Arra
       order[count++] = (packed[start] as number) - base
       continue
     }
+    // These keys share a rank: they are duplicates, or their hashes collide.
     const tied = new Map<string, number>()
     for (let at = start; at < end; at++) {
       const index = (packed[at] as number) - base
