@@ -189,6 +189,7 @@ impl Gossip {
         }
         self.acknowledge_entry(now, &stored);
         self.notify_handover_of_entry(now, &stored, rumor);
+        // The tree spreads a relayed entry. Without a hop, an entry only ends the rumor of the version that it replaces.
         let hop = match source {
             Source::Relay(_) => None,
             _ => source.next_hop().or(arrived.hot.then_some(HOP_COLD)),

@@ -354,8 +354,9 @@ impl Staleness {
         let mut table: BTreeMap<MemberId, Second> =
             self.side(now, roster).take(self.history_rows_max).collect();
         table.insert(roster.my_id(), now.wall.second());
-        let rest = roster.live_ids().filter_map(|id| Some((id, self.last_synced(now, id, roster)?)));
-        for (id, t) in self.separated.iter().map(|(id, t)| (*id, *t)).chain(rest) {
+        let live = roster.live_ids().filter_map(|id| Some((id, self.last_synced(now, id, roster)?)));
+        // Any room that is left goes to the separated peers first.
+        for (id, t) in self.separated.iter().map(|(id, t)| (*id, *t)).chain(live) {
             if table.len() >= self.history_rows_max {
                 break;
             }
@@ -364,8 +365,8 @@ impl Staleness {
         // Downloaded entries are described by the history of the peer that served them. Until that history
         // has arrived, report an empty one.
         let is_empty = self.takeover.awaits_history(now.wall.second());
-        let of = |t: Second| if is_empty { now.wall.second() } else { t.min(now.wall.second()) };
-        HistorySummary { began: of(self.began), up: of(self.up), table }
+        let reported = |t: Second| if is_empty { now.wall.second() } else { t.min(now.wall.second()) };
+        HistorySummary { began: reported(self.began), up: reported(self.up), table }
     }
 
     /// The summary to send to `peer`.
