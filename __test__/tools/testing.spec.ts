@@ -8,6 +8,7 @@ import type { Cluster } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, PATIENT } from '../support/steady.js'
+import { until } from '../support/until.js'
 
 const fast = {
   failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },
@@ -150,9 +151,15 @@ test('a cluster converges despite packet loss and delay', async (t) => {
   await using tc = await createTestCluster(3)
   tc.loss(0.2)
   tc.delay(50)
-  tc.clusters[0]?.state.set('k', 'v')
+  const [writer] = tc.running as [Cluster]
+  let writes = 0
+  // One write needs so few packets that all of them may pass.
+  await until(() => {
+    writer.state.set('k', ++writes)
+    return writer.metrics().dropped.fault > 0
+  })
   await tc.converged({ timeoutMs: 60_000 })
-  t.true((tc.clusters[0]?.metrics().dropped.fault ?? 0) > 0)
+  for (const { state } of tc.running) t.is(state.get('k'), writes)
   tc.heal()
 })
 
