@@ -310,8 +310,8 @@ test('a suspicion leaves the ring unchanged, and a partition removes and restore
   tc.heal()
   await tc.converged({ timeoutMs: 60_000 })
   for (const [i, ring] of rings.entries()) {
-    // The ring is updated by events, which arrive after the member lists have converged.
-    while (ring.version !== whole) await once(ring, 'change')
+    // `converged` updates the ring, but its event can arrive later.
+    while (changes[i]?.at(-1)?.version !== whole) await once(ring, 'change')
     t.deepEqual(owners(ring), before)
     const away = i < 2 ? ['m2', 'm3', 'm4'] : ['m0', 'm1']
     const list = changes[i] ?? []

@@ -23,7 +23,7 @@ const git = ['git', '-c', 'safe.directory=*']
  * @property {string[]} line the command
  * @property {() => Promise<string[] | undefined>} [select] returns further arguments, or undefined if the part cannot run here
  * @property {() => Promise<NodeJS.ProcessEnv | void>} [needs] its set-up, which may return environment variables
- * @property {string[]} [compile] a command that compiles it in advance, at the lowest priority
+ * @property {string[]} [compile] a command that compiles it in advance
  * @property {boolean} [isForeground] runs beside the other parts, because it mostly waits
  * @property {boolean} [hasOwnLane] runs beside all other parts
  * @property {boolean} [yields] runs at the lowest priority, which suits a part that has no timeouts

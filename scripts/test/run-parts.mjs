@@ -45,7 +45,7 @@ async function runPart(name, part, env) {
   const began = performance.now()
   if (compile !== undefined) {
     // The part itself reports a failure.
-    await run(compile, { quiet: true, silent: true, yields: true })
+    await run(compile, { quiet: true, silent: true, yields })
     builds.push({ name: `Rust tests of the part ${name}`, seconds: secondsSince(began) })
   }
   const selected = part.select === undefined ? [] : await part.select()
