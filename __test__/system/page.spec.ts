@@ -229,15 +229,22 @@ test('a silent member makes the whole page stale, until it answers again', async
   const [self] = own.clusters as [Cluster]
   const served = await serve(t, self, { authorize: () => true })
   const page = await newPage(t)
+  // The page's clock advances only with the samples, so that a stall of this machine is no silence.
+  await page.clock.install({ time: 0 })
+  await page.clock.pauseAt(3_600_000)
   await page.goto(served.url)
-  await page.getByText('this member: healthy').waitFor()
   // An idle cluster is not silent: this takes longer than the timeout.
-  await until(async () => (await page.evaluate<number>('state.phi.get(state.self)?.length ?? 0')) >= 8, {
-    everyMs: 500,
-  })
+  const countSamples = () => page.evaluate<number>('state.phi.get(state.self)?.length ?? 0')
+  for (let second = 0; second < 8; second++) {
+    const before = await countSamples()
+    await until(async () => (await countSamples()) > before, { everyMs: 250 })
+    await page.clock.runFor(1_000)
+  }
+  await page.getByText('this member: healthy').waitFor()
   t.is(served.requestedStreams, 1)
 
   served.isFrozen = true
+  await page.clock.resume()
   const stale = page.getByText('Everything below is stale: m0 last answered at')
   await stale.waitFor()
   // A search draws the page again, and its request gets no response.
@@ -252,7 +259,7 @@ test('a silent member makes the whole page stale, until it answers again', async
   await page.getByText('updating live').waitFor()
   await page.getByText('this member: healthy').waitFor()
   await page.getByText('1 key that begin').waitFor()
-  t.false(await stale.isVisible())
+  await stale.waitFor({ state: 'hidden' })
 })
 
 test('the count of all keys is updated while a prefix is typed', async (t) => {
@@ -293,6 +300,8 @@ test('a malformed token keeps the form, Open starts one stream, and the token ca
   await page.keyboard.press('Enter')
   await page.getByText('updating live').waitFor()
   if (pictures) await page.screenshot({ path: `${pictures}/signed-in.png` })
+  // After a stall, the page replaces its stream.
+  await until(() => served.streams.size === 1)
   t.deepEqual(
     [...served.streams].map(({ req }) => req.headers.authorization),
     [`Bearer ${token}`],
