@@ -28,3 +28,6 @@ export const { RateLimiterHearsay }: typeof import('../../ts/integrations/rate-l
   await load('integrations/rate-limiter-flexible')
 export const { createAdapter }: typeof import('../../ts/integrations/socket-io.js') =
   await load('integrations/socket-io')
+export const { instrument }: typeof import('../../ts/integrations/opentelemetry.js') = await load(
+  'integrations/opentelemetry',
+)

@@ -13,6 +13,7 @@ const modules = await Promise.all([
   import('./storage.js'),
   import('./stores.js'),
   import('./transports.js'),
+  import('./opentelemetry.js'),
 ])
 const tasks: Record<string, Task> = Object.assign({}, ...modules.map(({ TASKS }) => TASKS))
 const names = options.only === undefined ? Object.keys(tasks) : someOf(Object.keys(tasks))(options.only)
@@ -34,3 +35,5 @@ for (const task of names.map((name) => tasks[name] as Task)) {
     row(task.title, size, ...cells(own), task.baseline, ...cells(other), (own.cpuMs / other.cpuMs).toFixed(2))
   }
 }
+// Hocuspocus keeps the timers of its debounced stores, which would delay the exit by ten minutes.
+process.exit(0)
