@@ -1,7 +1,7 @@
 import { nextTurn } from '../../common/timers.js'
 import type { State } from '../../state/state.js'
 
-/** Reading or deleting this many entries blocks the event loop for about 10 ms. */
+/** Reading this many entries blocks the event loop for about 10 ms, and destroying as many sessions for 60 ms. */
 const PAGE_KEYS_MAX = 1_000
 
 /**
