@@ -1,19 +1,30 @@
 // `npm run bench -- NAME [OPTION...]` runs one benchmark. Without a name, it lists them.
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { must, run, tools } from '../scripts/build/tools.mjs'
+import { compileModules } from '../scripts/build/compile-modules.mjs'
+import { must, ROOT, run, tools } from '../scripts/build/tools.mjs'
 import { setUp } from './runner.mjs'
 
 type Command = string[]
 
 const HERE = import.meta.dirname
 const entries = readdirSync(HERE).sort()
+const COMPILED = '.cache/benches'
+
+/**
+ * The command for a file below this directory. TypeScript runs compiled, because its loader would turn the
+ * library's private fields into WeakMaps, also in `dist`, and so slow it down.
+ */
+const commandOf = (file: string): Command => [
+  process.execPath,
+  join(ROOT, COMPILED, 'benches', `${file.replace(/\.ts$/, '')}.js`),
+]
 
 /** The directories with a program, which parses its own options and builds the library. */
 const programs = new Map<string, Command>()
 for (const name of entries) {
-  const [typed, plain] = [join(HERE, name, 'main.ts'), join(HERE, name, 'main.mjs')]
-  if (existsSync(typed)) programs.set(name, [...tools.ts, typed])
+  const [typed, plain] = [join(name, 'main.ts'), join(HERE, name, 'main.mjs')]
+  if (existsSync(join(HERE, typed))) programs.set(name, commandOf(typed))
   else if (existsSync(plain)) programs.set(name, [process.execPath, plain])
 }
 
@@ -34,7 +45,7 @@ async function listMicrobenchmarks(): Promise<Map<string, Command>> {
         found.set(name, [...tools.cargo, 'bench', '--locked', '-p', crate, '--bench', name])
   for (const file of entries) {
     const name = /^(.*)\.bench\.(ts|mjs)$/.exec(file)?.[1]
-    if (name !== undefined) found.set(name, [...tools.ts, join(HERE, file)])
+    if (name !== undefined) found.set(name, commandOf(file))
   }
   return found
 }
@@ -68,4 +79,5 @@ Each accepts --built, which skips the build of the library.`)
 
 // The name is removed, because `setUp` parses the remaining arguments.
 const [wanted = '--help'] = process.argv.splice(2, 1)
+await compileModules(['ts', '__test__', 'benches'], COMPILED)
 process.exitCode = await runBenchmark(wanted)

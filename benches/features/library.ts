@@ -1,4 +1,4 @@
-// The built library. The loader of TypeScript files turns private fields into WeakMaps, which would slow the source.
+// The built library, as users run it.
 
 const load = (path: string) => import(new URL(`../../dist/${path}.js`, import.meta.url).href)
 

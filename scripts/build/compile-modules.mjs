@@ -1,11 +1,10 @@
-// Compiles the library and its tests to JavaScript, file by file. `import.meta` and stack traces still name the sources,
-// so tests find their fixtures and the library finds its addon. Shared bundles would load faster, but would reorder the imports
-// that virtual time depends on.
+// Compiles the library and its tests or benchmarks to JavaScript, file by file. `import.meta` and stack traces still name
+// the sources, so tests find their fixtures and the library finds its addon. Shared bundles would load faster, but would
+// reorder the imports that virtual time depends on.
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
-import { COMPILED } from './tiers.mjs'
 import { ROOT } from './tools.mjs'
 
 /**
@@ -59,13 +58,15 @@ function relocate(modules) {
 }
 
 /**
- * Replaces the contents of {@link COMPILED}. Rejects if a source has a syntax error.
+ * Replaces the contents of `target` by the compiled `directories`. Rejects if a source has a syntax error.
  *
+ * @param {string[]} directories relative to the repository
+ * @param {string} target relative to the repository
  * @returns {Promise<void>}
  */
-export async function compileTests() {
-  const modules = ['ts', '__test__'].flatMap((name) => modulesIn(join(ROOT, name)))
-  const outdir = join(ROOT, COMPILED)
+export async function compileModules(directories, target) {
+  const modules = directories.flatMap((name) => modulesIn(join(ROOT, name)))
+  const outdir = join(ROOT, target)
   rmSync(outdir, { recursive: true, force: true })
   await build({
     entryPoints: modules.map((path) => ({ in: path, out: withoutExtension(relative(ROOT, path)) })),

@@ -1,0 +1,1 @@
+export function compileModules(directories: string[], target: string): Promise<void>
