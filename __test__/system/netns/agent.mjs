@@ -43,6 +43,10 @@ answer({
       values: ['default', 'set'].map((key) => cluster.state.get(key)),
       leads: terms.some(({ to }) => to === Number.POSITIVE_INFINITY),
       terms,
+      voterCount: cluster.voters().length,
+      isCoordinator: cluster
+        .voters()
+        .some(({ name, coordinator }) => coordinator && name === cluster.self.name),
     }
   },
   stop: () => cluster?.stop(),

@@ -198,15 +198,17 @@ export const starts = {
   }),
 
   'start: one of two restarts while UDP is cut': on(2, async (lab) => {
-    const [one, two] = await cluster(lab, [1, 2], [at(1), at(2)])
-    // Locks resume because the survivor witnesses the kill, so its liveness connection must be open by then.
-    await sleep(5_000)
+    const members = await cluster(lab, [1, 2], [at(1), at(2)])
+    await until(members, 'both vote', (both) => both.every(({ voterCount }) => voterCount === 2))
+    // The coordinator survives, because it is a quorum by itself. Without UDP, the other voter could continue only
+    // if the new process listened within seconds of the cut (L15), which a busy machine does not ensure.
+    const victim = (await statuses(members)).findIndex(({ isCoordinator }) => !isCoordinator)
     cutApart(lab, [1], [2], 'meta l4proto udp')
-    await two.kill()
-    const again = await lab.serve('m2', [at(1), at(2)])
+    await members[victim].kill()
+    const again = await lab.serve(`m${victim + 1}`, [at(1), at(2)])
     await waits([again], ALONE_MS + 6_000, 'udp-closed')
     lab.heal()
-    await workInTurn([one, again])
+    await workInTurn([members[1 - victim], again])
     await hasReal(again)
   }),
 
