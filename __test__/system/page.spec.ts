@@ -8,7 +8,7 @@ import { addProbe } from '../../ts/health/probes.js'
 import type { Cluster, HandlerOptions } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
-import { makeSteady, PATIENT } from '../support/steady.js'
+import { extendLeases, makeSteady, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const MARKUP = '<img src=x onerror="window.hurt=1"><script>window.hurt=1</script>'
@@ -18,7 +18,10 @@ let browser: Browser | undefined
 let tc: TestCluster
 let url: string
 
-const test = hasBrowser ? ava : ava.skip
+// Serial, because a dozen open pages would starve each other on a busy machine.
+const test = hasBrowser ? ava.serial : ava.serial.skip
+
+extendLeases()
 
 ava.before(async () => {
   if (!hasBrowser) return
@@ -148,7 +151,7 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   t.is(await page.locator('img').count(), 0)
 
   // A lock is shown with its holder until it is given back.
-  const held = await self.lock(MARKUP)
+  const held = await self.lock(MARKUP, PATIENT)
   await page.locator('.locks tr', { hasText: MARKUP }).getByText('api-1', { exact: true }).waitFor()
   await page.locator('.voters tr', { hasText: 'coordinator' }).getByText('api-1', { exact: true }).waitFor()
   await picture('locks')
@@ -352,7 +355,7 @@ test('a replaced member and steady writes leave nothing red, and a replica that 
 test('without a quorum, that problem comes first, and the last known locks stay listed', async (t) => {
   await using own = await createTestCluster(3, { logger: {} })
   const [self, , holder] = own.clusters as [Cluster, Cluster, Cluster]
-  await holder.lock('export')
+  await holder.lock('export', PATIENT)
   await until(() => self.voters().length === 3)
   const page = await newPage(t, { viewport: { width: 390, height: 900 } })
   await page.goto((await self.listen({ port: 0 })).url)
