@@ -329,10 +329,13 @@ test('a malformed packet from another broker is dropped without disconnecting su
   await client.subscribeAsync('t', { qos: 1 })
   const next = Promise.race([once(client as never, 'message'), once(client as never, 'close')])
   const emitter = new HearsayEmitter(a.cluster)
-  for (const [index, odd] of [{ cmd: 'future' }, { qos: 'high' }, {}].entries())
+  const inconvertible = ['brokerId', 'brokerCounter'].map((field) => ({
+    [field]: { toString: 1 },
+  }))
+  for (const [index, odd] of [{ cmd: 'future' }, { qos: 'high' }, ...inconvertible, {}].entries())
     emitter.emit({ topic: 't', payload: `${index}`, brokerId: 'x', brokerCounter: index + 1, ...odd })
-  t.is(`${(await next)[1]}`, '2')
-  t.is(b.cluster.metrics().malformed.mqemitter, 2)
+  t.is(`${(await next)[1]}`, '4')
+  t.is(b.cluster.metrics().malformed.mqemitter, 4)
 })
 
 test('a retained message that is too large to store removes the outdated one', async (t) => {

@@ -65,15 +65,18 @@ const OPTION_NAMES = [
 const TOPIC_LEVELS_MAX = 100
 
 const isPayload = (value: unknown): boolean => isString(value) || isBuffer(value)
+const isPrimitive = (value: unknown): boolean => value === null || typeof value !== 'object'
 
 function isMessage(value: unknown): value is Message {
   if (!isRecord(value) || !isString(value.topic)) return false
   const { topic, payload, brokerId, cmd = 'publish', qos = 0 } = value
   // aedes reads the payload of its own `$SYS` messages without checking it.
   if (topic.startsWith('$SYS/') && !isPayload(payload)) return false
-  // aedes disconnects a subscriber if it cannot serialize a packet for it, so check the fields of aedes
-  // packets.
-  return brokerId === undefined || (cmd === 'publish' && (qos === 0 || qos === 1 || qos === 2))
+  if (brokerId === undefined) return true
+  // aedes converts these fields to a string and a number, which can throw for an object.
+  if (!isPrimitive(brokerId) || !isPrimitive(value.brokerCounter)) return false
+  // aedes disconnects a subscriber if it cannot serialize a packet for it.
+  return cmd === 'publish' && (qos === 0 || qos === 1 || qos === 2)
 }
 
 /** A message with the ID of its emitter. */
