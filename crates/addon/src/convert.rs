@@ -8,7 +8,7 @@ use hearsay_proto::entry::Entry;
 use hearsay_proto::member::{Member, Tags};
 use hearsay_proto::output::{Change, Healed};
 use hearsay_proto::phi::Model;
-use hearsay_runtime::{Error, Options};
+use hearsay_runtime::{Error, Options, StorageFailure};
 use napi::Env;
 use napi::bindgen_prelude::{BufferSlice, ToNapiValue, Uint8Array, sys};
 use napi_derive::napi;
@@ -254,8 +254,15 @@ impl Packed {
             for text in [&finding.member, &finding.address, &finding.detail] {
                 to.text(text.as_deref().unwrap_or_default());
             }
+            to.text(finding.reason.unwrap_or_default());
             to.list(&finding.facts, |to, (name, value)| to.text(name).number(*value))
         })
+    }
+
+    /// Adds the error of a failed start.
+    pub fn start_error(&mut self, error: &Error) -> &mut Packed {
+        self.text(error.code()).text(&error.to_string()).text(error.option().unwrap_or_default());
+        self.flag(matches!(error, Error::Storage { cause: StorageFailure::InUse, .. }))
     }
 
     /// Adds the statistics of a healed partition.

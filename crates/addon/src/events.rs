@@ -59,7 +59,7 @@ kinds! {
     /// A change of the local replica.
     9 Changed(change: change);
     10 PartitionHealed(healed: healed);
-    11 SeedFailed(seed: text, reason: text);
+    11 SeedFailed(seed: text, reason: text, isBeyondLoopback: flag);
     /// `joined`: whether a seed answered.
     12 JoinEnded(joined: flag) control;
     13 NameConflict(member: member) control;
@@ -74,7 +74,8 @@ kinds! {
     17 Lagged(events: number, changes: number, messages: number, direct: number, overflowed: number);
     /// The sockets are bound, and the member accepts commands.
     18 Started() control;
-    19 StartFailed(code: text, message: text) control;
+    /// `option` names the responsible option, or is empty.
+    19 StartFailed(code: text, message: text, option: text, isDirectoryLocked: flag) control;
     /// The engine failed.
     20 Failed(reason: text) control;
     /// The sockets are closed, and no other event follows.
@@ -105,9 +106,11 @@ kinds! {
     /// A health problem has appeared or was resolved.
     33 Problems() control;
     /// This member is leaving, and no remaining member has confirmed this number of its writes.
-    34 WritesUnconfirmed(writes: number) control;
+    34 WritesUnconfirmed(writes: number, isIsolated: flag) control;
     /// Peers have declared this member dead, although it was running.
     35 DeclaredDead(member: member) control;
+    /// This member has stopped without saving the changes of this number of keys.
+    36 WritesUnsaved(changes: number) control;
     /// JavaScript must take over reading a message stream.
     40 Adopt(stream: number, fd: number) control;
     /// The send backlog has mostly drained.
@@ -238,7 +241,7 @@ impl EventQueue {
             Event::MemberForgotten(_) => self.pack(Kind::MemberForgotten, |w| w),
             Event::StateChanged(change) => self.change(change),
             Event::PartitionHealed(healed) => self.pack(Kind::PartitionHealed, |w| w.healed(&healed)),
-            Event::SeedFailed { seed, error } => self.pack(Kind::SeedFailed, |w| w.text(&seed).text(&error)),
+            Event::SeedFailed { seed, error } => self.pack(Kind::SeedFailed, |w| w.text(&seed).text(&error.text).flag(error.is_beyond_loopback)),
             Event::OtherCluster { address, name } => self.pack(Kind::OtherCluster, |w| {
                 w.text(&address.to_string()).text(name.as_deref().unwrap_or_default())
             }),
@@ -255,9 +258,10 @@ impl EventQueue {
             Event::AddressChosen { address, why } => {
                 self.pack(Kind::AddressChosen, |w| w.text(&address.to_string()).text(&why))
             }
-            Event::WritesUnconfirmed { writes } => {
-                self.pack(Kind::WritesUnconfirmed, |w| w.number(writes as f64))
+            Event::WritesUnconfirmed { writes, is_isolated } => {
+                self.pack(Kind::WritesUnconfirmed, |w| w.number(writes as f64).flag(is_isolated))
             }
+            Event::WritesUnsaved { changes } => self.pack(Kind::WritesUnsaved, |w| w.number(changes as f64)),
             Event::LeaveEnded => self.pack(Kind::LeaveEnded, |w| w),
             Event::BroadcastReceived { from, topic, payload } => {
                 self.pack(Kind::Broadcast, |w| w.message(&from, &topic, &payload))
@@ -299,6 +303,13 @@ impl EventQueue {
                     }
                     // `MISSING_WRITES` in `ts/coordination/lock.ts`, which repeats the request.
                     LockRefusal::MissingWrites => ("MISSING_WRITES", String::new()),
+                    LockRefusal::OversizedWrite { bytes_max } => {
+                        let why = format!(
+                            "an earlier holder wrote a value that exceeds limits.valueBytesMax of this member \
+                             ({bytes_max} bytes); set the same limit on all members"
+                        );
+                        ("ERR_HEARSAY_VALUE", why)
+                    }
                     LockRefusal::NoQuorum(missing) => ("ERR_HEARSAY_NO_QUORUM", missing),
                     LockRefusal::Full => {
                         ("ERR_HEARSAY_BUSY", "the lock coordinator has too many requests".to_owned())

@@ -119,4 +119,10 @@ impl NativeCluster {
     pub fn list_locks(&self, max: u32) -> String {
         self.lock_list().to_json(max as usize)
     }
+
+    /// Sets whether `listLocks` omits further requests whose full names begin with `prefix`.
+    #[napi]
+    pub fn hide_locks(&self, prefix: String, is_hidden: bool) {
+        self.lock_list().set_hidden(prefix, is_hidden);
+    }
 }

@@ -3,7 +3,7 @@
 //! The engine and the lock coordinator know only the hashes of lock names. The names are therefore kept here,
 //! and the native thread answers the RPC requests on [`TOPIC`] without JavaScript.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -21,6 +21,15 @@ pub const TOPIC: &str = "\0hearsay/locks";
 const LISTED_MAX: usize = 1_000;
 /// Maximum RPC requests that await their answer. Further ones go to JavaScript, which has no responder.
 const UNANSWERED_MAX: usize = 256;
+/// How the namespaces of hearsay's own locks and elections begin (`ts/common/lock-names.ts`).
+const INTERNAL_SPACES: [&str; 3] = ["hearsay/", "\0leadhearsay/", "\0ready"];
+
+/// Whether a full lock name, `LENGTH\0NAMESPACEKEY`, is in one of hearsay's own namespaces.
+fn is_internal(name: &str) -> bool {
+    let Some((length, rest)) = name.split_once('\0') else { return false };
+    let length = length.parse().unwrap_or(0);
+    INTERNAL_SPACES.iter().any(|space| space.len() <= length && rest.starts_with(space))
+}
 
 struct NamedRequest {
     name: String,
@@ -31,10 +40,13 @@ struct NamedRequest {
 }
 
 /// The lock requests of the application. Those of atomic updates are omitted, because they contain state keys.
+/// Internal locks and the keys of `leadEach` are omitted too, because thousands of them would crowd out the rest.
 #[derive(Default)]
 pub struct LockList {
     /// By request number. The engine limits the number of open requests.
     requests: Mutex<BTreeMap<u64, NamedRequest>>,
+    /// The prefixes of the names that are omitted. None begins with another.
+    hidden: Mutex<BTreeSet<String>>,
     /// The ticket and list length of each RPC request that awaits its answer.
     unanswered: Mutex<Vec<(u64, usize)>>,
     has_unanswered: AtomicBool,
@@ -42,7 +54,26 @@ pub struct LockList {
 
 impl LockList {
     pub fn add(&self, request: u64, name: String) {
-        lock(&self.requests).insert(request, NamedRequest { name, token: None, since: Instant::now() });
+        if !is_internal(&name) && !self.is_hidden(&name) {
+            lock(&self.requests).insert(request, NamedRequest { name, token: None, since: Instant::now() });
+        }
+    }
+
+    fn is_hidden(&self, name: &String) -> bool {
+        lock(&self.hidden)
+            .range::<String, _>(..=name)
+            .next_back()
+            .is_some_and(|prefix| name.starts_with(prefix))
+    }
+
+    /// Sets whether further requests whose names begin with `prefix` are omitted.
+    pub fn set_hidden(&self, prefix: String, is_hidden: bool) {
+        let mut hidden = lock(&self.hidden);
+        if is_hidden {
+            hidden.insert(prefix);
+        } else {
+            hidden.remove(&prefix);
+        }
     }
 
     pub fn remove(&self, request: u64) {

@@ -1,5 +1,9 @@
 //! Round-trip times, from which the protocols derive their retry intervals and response timeouts
-//! (`docs/protocol/timers.md`).
+//! (`docs/protocol/README.md#timers`).
+//!
+//! A retry never invalidates the answer to an earlier try. Three kinds of timer do not grow with the round
+//! trip: lease renewals, which race a fixed lease; polls, whose late responses still count; and timeouts that
+//! already cover the supported range.
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@
 //!
 //! [`Locks`] is the entry point and holds the state of one member. `locks/` implements the member's roles as
 //! client, voter and candidate, and `coordinator/` grants the locks. Names in capitals, such as RENEW, are
-//! the messages in `message.rs`. `L1` to `L27` are the rules in `docs/protocol/locks.md`.
+//! the messages in `message.rs`. `docs/protocol/locks.md` defines the rules, such as `L1`.
 //!
 //! A cluster in which no lock was ever requested has no group, and sends no lock messages.
 

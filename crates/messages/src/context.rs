@@ -1,5 +1,5 @@
-//! The trace context that travels with a message (`O1` to `O3` in `docs/protocol/tracing.md`). This crate
-//! treats the context as opaque bytes; JavaScript validates it.
+//! The trace context that travels with a message (`O1` to `O3` in `docs/protocol/messaging.md#tracing`). This
+//! crate treats the context as opaque bytes; JavaScript validates it.
 //!
 //! ```text
 //! envelope   context (u16 length) | topic (u16 length, UTF-8) | payload

@@ -1,6 +1,5 @@
 //! Messaging between members: broadcasts (pub/sub), direct messages, requests (RPC) and queries, over
-//! dedicated streams. The rules (`M1` to `M22`) are in `docs/protocol/messaging.md` and
-//! `docs/protocol/queries.md`.
+//! dedicated streams. The rules (`M1` to `M22`) are in `docs/protocol/messaging.md`.
 //!
 //! [`Messenger`] is a state machine without sockets or a clock. It runs beside the *engine*,
 //! [`hearsay_proto::gossip::Gossip`].

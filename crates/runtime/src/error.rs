@@ -27,6 +27,8 @@ pub enum Error {
     Keys(&'static str),
     /// The name in `bind` or `advertise` does not resolve.
     Resolve {
+        /// `bind` or `advertise`.
+        option: &'static str,
         /// The `host:port` that the user configured.
         name: String,
         reason: String,
@@ -40,7 +42,7 @@ pub enum Error {
         /// The file or directory that caused the error.
         path: PathBuf,
         /// The problem. It completes a sentence that starts with the path.
-        cause: String,
+        cause: StorageFailure,
     },
     /// The store on disk is failing while the member runs. Contains the full message.
     StorageFails(String),
@@ -53,6 +55,17 @@ pub enum Error {
 }
 
 impl Error {
+    /// The option whose value is invalid or does not work, as users write it.
+    pub fn option(&self) -> Option<&'static str> {
+        match self {
+            Error::Bind { .. } => Some("bind"),
+            Error::Option { path, .. } => Some(path),
+            Error::Resolve { option, .. } => Some(option),
+            Error::Call(CallError::Config(error)) => Some(error.path),
+            _ => None,
+        }
+    }
+
     /// The stable code. `docs/reference/errors.md` lists all of them.
     pub fn code(&self) -> &'static str {
         match self {
@@ -90,7 +103,7 @@ impl fmt::Display for Error {
             Error::Bind { address, source } => write!(f, "cannot bind {address}: {source}"),
             Error::Option { path, must } => write!(f, "{path} must be {must}"),
             Error::Keys(why) => write!(f, "keys: {why}"),
-            Error::Resolve { name, reason } => write!(f, "{name} does not resolve: {reason}"),
+            Error::Resolve { name, reason, .. } => write!(f, "{name} does not resolve: {reason}"),
             Error::Stopped => f.write_str("the cluster is stopped"),
             Error::Failed(why) => write!(f, "internal error, the cluster was stopped: {why}"),
             Error::Storage { path, cause } => write!(f, "storage: {} {cause}", path.display()),
@@ -115,5 +128,33 @@ impl std::error::Error for Error {
 impl From<CallError> for Error {
     fn from(call: CallError) -> Error {
         Error::Call(call)
+    }
+}
+
+/// Why a storage file or directory cannot be used. Its text completes a sentence that starts with the path.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum StorageFailure {
+    /// Another member or process has locked the directory.
+    InUse,
+    /// The store has the label of another cluster.
+    OtherCluster {
+        /// The label in the store.
+        found: String,
+        /// The label of this member.
+        expected: String,
+    },
+    /// Any other cause, as text for the user.
+    Other(String),
+}
+
+impl fmt::Display for StorageFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StorageFailure::InUse => f.write_str("is in use by another member or process"),
+            StorageFailure::OtherCluster { found, expected } => {
+                write!(f, "belongs to cluster '{found}', not '{expected}'")
+            }
+            StorageFailure::Other(text) => f.write_str(text),
+        }
     }
 }

@@ -306,8 +306,10 @@ async fn writes_replicate_despite_packet_loss_and_delay() {
     assert!(start.elapsed() >= Duration::from_millis(60), "the delay was applied");
     for m in &members {
         assert_eq!(m.recorder.count(|e| matches!(e, Event::MemberDied(_))), 0);
-        assert!(m.handle.metrics().host.dropped_fault > 0);
     }
+    // The writes take so few datagrams that a member may not have lost one yet.
+    let has_lost = || members.iter().all(|m| m.handle.metrics().host.dropped_fault > 0);
+    until("each member has lost a datagram", has_lost).await;
     stop(members).await;
 }
 

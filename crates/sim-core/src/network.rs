@@ -1,6 +1,6 @@
 //! The simulated network: delay, loss, duplication, reordering, cuts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearsay_proto::RoundTrip;
@@ -25,6 +25,8 @@ pub enum Loss {
 const STREAM_BYTES_PER_SECOND: f64 = 50e6;
 /// Most bytes that wait for a limited uplink. Further packets are dropped.
 const UPLINK_QUEUE_BYTES: f64 = 200_000.0;
+/// The longest time that a datagram waits for a limited downlink. Further ones are dropped.
+const DOWNLINK_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The longest one-way delay between random regions.
 const REGION_DELAY_MAX: Duration = Duration::from_millis(600);
@@ -65,6 +67,15 @@ pub struct Network {
     bad_links: BTreeSet<(u32, u32)>,
     bad_hosts: Vec<bool>,
     uplinks: Vec<Uplink>,
+    downlinks: BTreeMap<usize, Downlink>,
+}
+
+/// The limit on what a host receives. Its streams share one queue, and its datagrams have another.
+#[derive(Clone, Copy, Debug, Default)]
+struct Downlink {
+    bytes_per_second: f64,
+    datagrams_free_at: Mono,
+    streams_free_at: Mono,
 }
 
 /// The limit on what a host sends. A rate of zero means no limit.
@@ -96,6 +107,7 @@ impl Network {
             bad_links: BTreeSet::new(),
             bad_hosts: vec![false; hosts],
             uplinks: vec![Uplink::default(); hosts],
+            downlinks: BTreeMap::new(),
         }
     }
 
@@ -176,6 +188,35 @@ impl Network {
         }
         link.free_at = link.free_at.max(now) + Duration::from_secs_f64(bytes as f64 / link.bytes_per_second);
         Some(link.free_at.since(now))
+    }
+
+    /// Limits the datagrams and the streams for state that a host receives. Zero means no limit.
+    pub fn limit_downlink(&mut self, host: usize, bytes_per_second: f64) {
+        if bytes_per_second > 0.0 {
+            self.downlinks.entry(host).or_default().bytes_per_second = bytes_per_second;
+        } else {
+            self.downlinks.remove(&host);
+        }
+    }
+
+    /// Queues a datagram of this size at a host's downlink. Returns the time until it has passed, or none if the
+    /// queue is full.
+    pub(crate) fn enter_downlink(&mut self, now: Mono, host: usize, bytes: usize) -> Option<Duration> {
+        let Some(link) = self.downlinks.get_mut(&host) else { return Some(Duration::ZERO) };
+        if link.datagrams_free_at.since(now) > DOWNLINK_WAIT_MAX {
+            return None;
+        }
+        let transfer = Duration::from_secs_f64(bytes as f64 / link.bytes_per_second);
+        link.datagrams_free_at = link.datagrams_free_at.max(now) + transfer;
+        Some(link.datagrams_free_at.since(now))
+    }
+
+    /// Queues a frame of this size at a host's downlink, and returns when it has passed.
+    pub(crate) fn frame_passes_downlink_at(&mut self, now: Mono, host: usize, bytes: usize) -> Mono {
+        let Some(link) = self.downlinks.get_mut(&host) else { return now };
+        let transfer = Duration::from_secs_f64(bytes as f64 / link.bytes_per_second);
+        link.streams_free_at = link.streams_free_at.max(now) + transfer;
+        link.streams_free_at
     }
 
     /// Ends partitions, cuts, [`Network::deafen`] and [`Network::mute`]. Loss, duplication and reordering
@@ -336,6 +377,16 @@ mod tests {
         assert_eq!(net.enter_uplink(Mono(0), 0, 199_000), None);
         assert_eq!(net.enter_uplink(Mono(1_000_000_000), 0, 1_000), Some(Duration::from_millis(10)));
         assert_eq!((net.stream_rate(0), net.stream_rate(1)), (100_000.0, 50e6));
+    }
+
+    #[test]
+    fn downlinks_queue_frames_and_drop_late_datagrams() {
+        let mut net = Network::lan(2);
+        net.limit_downlink(0, 10_000.0);
+        let datagrams = [(); 3].map(|()| net.enter_downlink(Mono(0), 0, 1_000));
+        assert_eq!(datagrams, [Some(100), Some(200), None].map(|ms| ms.map(Duration::from_millis)));
+        let frames = [0, 0, 1].map(|host| net.frame_passes_downlink_at(Mono(0), host, 10_000));
+        assert_eq!(frames, [Mono(1_000_000_000), Mono(2_000_000_000), Mono(0)]);
     }
 
     #[test]

@@ -90,6 +90,14 @@ pub enum Command {
         #[arg(long)]
         manual: bool,
     },
+    /// Randomized test of one faulty member: the others keep getting locks, leaders and updates
+    ///
+    /// Prints the longest delay and the lowest rate for each fault and role.
+    Progress {
+        /// Runs only the seeds that draw this fault
+        #[arg(long)]
+        only: Option<crate::histories::progress::Fault>,
+    },
     /// Randomized test of members that write and leave: no write is lost silently
     ///
     /// Rule for --without: handover.

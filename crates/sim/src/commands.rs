@@ -17,7 +17,7 @@ use crate::histories::locks::{Kind, RunOptions};
 use crate::histories::messages::{self, Broken, spread};
 use crate::histories::swarm::{self, Case, system};
 use crate::histories::{Figures, Rule, Summary, play_without};
-use crate::histories::{deletes, merges};
+use crate::histories::{deletes, merges, progress};
 use crate::papers::phi;
 use crate::papers::{self, Effort};
 use crate::scenarios::update::Updates;
@@ -229,6 +229,11 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         Command::Starts => starts(args)?,
         Command::Locks { only, manual } => locks(args, only, manual)?,
         Command::Atomic { manual } => atomic(args, manual)?,
+        Command::Progress { only } => {
+            let (summary, table) = progress::run_many(args.seeds(), only, args.threads, args.trace);
+            eprintln!("{table}");
+            args.sum_up(&summary, false)
+        }
         Command::Meetings => meetings(args)?,
         Command::Merges { only } => {
             let without = args.without(&merges::RULES)?;

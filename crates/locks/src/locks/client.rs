@@ -68,6 +68,8 @@ pub struct Client {
     pub is_beat_pending: bool,
     /// Send time of the oldest message to which the coordinator has not responded; `None` if there is none.
     pub unanswered_since: Option<Time>,
+    /// When the coordinator last responded to a probe; see [`Locks::is_coordinator_inaudible`].
+    probe_answered_at: Time,
     /// When the coordinator's silence was last reported to the voters.
     pub silence_reported_at: Time,
     /// When the last message from the coordinator arrived.
@@ -312,6 +314,36 @@ impl Locks {
         self.response_overdue_at().max(self.client.silence_reported_at + COORDINATOR_SILENCE_TIMEOUT)
     }
 
+    /// Since when the coordinator has not responded, if it counts as silent.
+    pub(super) fn coordinator_silent_since(&self) -> Option<Time> {
+        self.client.unanswered_since.filter(|_| self.now >= self.response_overdue_at())
+    }
+
+    /// Whether the coordinator has not responded for a whole session lease, so that this member holds no lock.
+    /// The coordinator may still hear this member. Each retry would then renew the session, and block the locks
+    /// whose grants never arrive (`L6`).
+    fn is_coordinator_inaudible(&self) -> bool {
+        let Client { unanswered_since, probe_answered_at, .. } = self.client;
+        unanswered_since.is_some_and(|since| self.now >= since.max(probe_answered_at) + self.config.session)
+            && self.term.as_ref().is_some_and(|term| term.coordinator != self.id)
+    }
+
+    /// Asks the coordinator for its term, which renews no session. The requests follow in a new SYNC.
+    fn probe_coordinator(&mut self, coordinator: MemberId) {
+        self.client.requests.drop_finished();
+        (self.client.is_sync_pending, self.client.sync_sent_at) = (false, self.now);
+        self.send(coordinator, Body::Ask { urgent: false, bootstrap_at: None });
+    }
+
+    /// Resumes the requests if a TERM from `from` shows that the coordinator is audible again.
+    pub(super) fn record_probe_response(&mut self, from: MemberId) {
+        if self.is_coordinator_inaudible() && self.term.as_ref().is_some_and(|term| term.coordinator == from)
+        {
+            self.client.probe_answered_at = self.now;
+            (self.client.needs_sync, self.client.sync_sent_at) = (true, 0);
+        }
+    }
+
     pub(super) fn tick_client(&mut self) {
         while let Some((until, id)) = self.client.requests.waiting.first().copied()
             && until <= self.now
@@ -327,9 +359,11 @@ impl Locks {
         if self.now < self.first_request_at() {
             return;
         }
+        let is_inaudible = self.is_coordinator_inaudible();
+        self.client.needs_sync |= is_inaudible;
         if self.client.needs_sync {
             if self.client.sync_sent_at == 0 || self.now >= self.client.sync_sent_at + self.retry_interval() {
-                self.send_sync(coordinator);
+                if is_inaudible { self.probe_coordinator(coordinator) } else { self.send_sync(coordinator) }
             }
         } else {
             self.send_unacked_requests(coordinator);

@@ -346,7 +346,8 @@ impl Locks {
             Body::Withdraw { asked } => return self.bootstrap.handle_withdraw(from, asked),
             Body::Term(term) => {
                 self.record_removal_response(from);
-                return self.learn_term(from, group, term, None);
+                self.learn_term(from, group, term, None);
+                return self.record_probe_response(from);
             }
             Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),
             Body::Absorb { above } => return self.handle_absorb(from, above),

@@ -6,6 +6,7 @@ mod bootstrap;
 mod burst;
 mod certainty;
 mod common;
+mod deaf;
 mod far_failover;
 mod handover;
 mod idle;

@@ -19,6 +19,8 @@ pub struct Net {
     pub delivers: fn(usize, usize, &Body) -> bool,
     /// The index of a paused member. Messages to it are dropped.
     pub paused: Option<usize>,
+    /// The sender's index and the body of each message that was sent.
+    pub sent: Vec<(usize, Body)>,
     /// Each packet holds a sender, a recipient and a message.
     network: Network<(usize, usize, LockMessage), Time>,
 }
@@ -27,7 +29,14 @@ impl Net {
     pub fn new() -> Net {
         let now = 60 * SECOND;
         let members = three_members(now).into();
-        Net { now, members, delivers: |_, _, _| true, paused: None, network: Network::default() }
+        Net {
+            now,
+            members,
+            delivers: |_, _, _| true,
+            paused: None,
+            sent: Vec::new(),
+            network: Network::default(),
+        }
     }
 
     /// Advances the clock by `time`, and returns the first member's events.
@@ -51,6 +60,7 @@ impl Net {
                 }
                 member.handle_timeout(now);
                 while let Some((to, message)) = member.poll_message() {
+                    self.sent.push((from, message.body.clone()));
                     self.network.send(now + DELAY, (from, to.0 as usize - 1, message));
                 }
             }

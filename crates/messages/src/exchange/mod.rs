@@ -1,5 +1,5 @@
 //! Point-to-point messaging: `cluster.send`, requests with their answers (RPC), and the answers to queries.
-//! `docs/protocol/queries.md` has the rules.
+//! `docs/protocol/messaging.md#queries` has the rules.
 //!
 //! A request is written to the stream at most once. If no answer arrives soon, it is retried as a reliable
 //! message under the same number. The target deduplicates by number, so no responder runs twice for one

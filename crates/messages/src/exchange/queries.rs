@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hearsay_base::rng::Rng;
 use hearsay_base::tables::Timed;
-use hearsay_base::time::{Mono, Stamp, Wall};
+use hearsay_base::time::{CLOCK_AHEAD_MAX, Mono, Stamp, Wall};
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::member::{MemberId, Tags, has_tags};
 use hearsay_proto::messenger_interface::View;
@@ -26,8 +26,9 @@ const INBOUND_QUERIES_MAX: usize = 4_096;
 /// no burst of answers. The delay is at most this value times the cluster size, and at most a quarter of the
 /// query's timeout.
 const EMPTY_ANSWER_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
-/// A query is still passed to a responder this long after its timeout, to allow for clock skew.
-const CLOCK_SKEW_TOLERANCE_MS: u64 = 5_000;
+/// A query is still passed to a responder this long after its timeout, because the clock of its sender may be as far
+/// behind as that of a writer.
+const CLOCK_SKEW_TOLERANCE_MS: u64 = CLOCK_AHEAD_MAX.as_millis() as u64;
 
 struct OutboundQuery {
     waiting: BTreeMap<MemberId, Arc<str>>,

@@ -756,6 +756,20 @@ fn query_reaches_members_with_matching_tags_and_finishes_when_all_answer() {
 }
 
 #[test]
+fn query_is_answered_within_the_supported_clock_skew_but_not_long_after_its_timeout() {
+    for (behind_ms, responders) in [(-9_900, 1), (9_900, 1), (12_000, 0)] {
+        let mut net = Net::new(2, 0.0, 1);
+        let now = Now { mono: Mono(0), wall: Wall(1_700_000_000_000_u64.saturating_add_signed(behind_ms)) };
+        let (tags, peers) = (Tags::new(), Vec::new());
+        let view = View { now, round_trips: Default::default(), me: id(1), tags, peers, wait: SECOND / 20 };
+        net.members[1].queries.set_view(&view, 2);
+        net.query(0, &[1], &Tags::new(), SECOND);
+        net.run(SECOND / 10);
+        assert_eq!(net.respond(1, AnswerStatus::Ok), responders, "{behind_ms} ms behind");
+    }
+}
+
+#[test]
 fn query_of_maximum_size_is_accepted() {
     let [mut a, mut b] = [1, 2].map(numbered);
     let (topic, payload) = ("t".repeat(256), vec![0; 1 << 20]);

@@ -11,6 +11,7 @@ use crate::shared::entry::{Entry, Version};
 use crate::shared::member::MemberId;
 use crate::shared::output::CallError;
 use crate::shared::record::{Record, RumorId};
+use crate::shared::replica::Known;
 use crate::shared::wire::{Message, PolledKey};
 use crate::time::Now;
 
@@ -110,11 +111,29 @@ impl Gossip {
     pub(super) fn acks_timeout(&mut self, now: Now) {
         let (store, hasher) = (&self.store, self.roster.hasher());
         self.acks.set_term(self.locking.locks.term());
+        let (me, is_behind) = (self.roster.my_id(), self.health.clocks.is_behind());
         self.acks.handle_timeout(now, &self.roster, &mut self.rng, |Target { key, asked, .. }| {
-            let newest = store.version_of(key)?;
+            // With a slow clock, a peer's version that outranks the awaited one can be the earlier write.
+            let newest = store.version_of(key).filter(|newest| !is_behind || newest.is_written_by(me))?;
             let is_newer = store.ranking.compare(now.wall, newest, asked.version).is_gt();
             is_newer.then(|| hasher.version(asked.key_hash, key, newest).rumor())
         });
+    }
+
+    /// Whether `winner` may precede the write of `peer` that it outranks, because the peer's clock is too slow. That
+    /// write is then lost rather than overwritten, and must not be acknowledged.
+    fn may_precede_write_of(&self, peer: MemberId, winner: Version) -> bool {
+        let clocks = &self.health.clocks;
+        // All peers look slow to a member with a fast clock, but their writes are in order among themselves.
+        let is_skewed = || !clocks.is_ahead_of_majority() || winner.is_written_by(self.roster.my_id());
+        clocks.is_peer_behind(peer) && !winner.is_written_by(peer) && is_skewed()
+    }
+
+    /// Whether the version `id`, for which `peer` polls, has lost to a write that may precede it.
+    fn has_lost_to_skew(&self, peer: MemberId, id: RumorId) -> bool {
+        self.health.clocks.is_peer_behind(peer)
+            && matches!(self.store.known(id), Known::Replaced { newer }
+                if self.store.versions_of(newer).any(|winner| self.may_precede_write_of(peer, winner)))
     }
 
     /// Acknowledges a newly stored entry to peers that asked about it before it arrived.
@@ -123,7 +142,9 @@ impl Gossip {
         if self.acks.has_pending_polls() {
             let hash = self.roster.hasher().entry(entry);
             for (to, polled) in self.acks.take_key_requesters(hash.key_hash, |asked| compare(asked).is_ge()) {
-                self.post(to, Message::Seen(vec![polled]), Class::Entries);
+                if !self.may_precede_write_of(to, entry.version) {
+                    self.post(to, Message::Seen(vec![polled]), Class::Entries);
+                }
             }
             let id = hash.rumor();
             for to in self.acks.take_requesters(id) {
@@ -141,7 +162,7 @@ impl Gossip {
         }
         self.report_departures(from);
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =
-            ids.into_iter().partition(|&id| self.knows_record(id, false));
+            ids.into_iter().partition(|&id| self.knows_record(id, false) && !self.has_lost_to_skew(from, id));
         if self.rumors.waits_for_rounds() {
             // A caller waits for these entries, so request them before the next round (`R7`, `R9`).
             self.rumors.handle_ihave(now, from, &missing);
@@ -156,7 +177,9 @@ impl Gossip {
     /// that are stored or superseded are acknowledged now, and the others when they arrive.
     pub(super) fn handle_poll_keys(&mut self, now: Now, from: MemberId, keys: &[PolledKey]) {
         let (held, missing): (Vec<PolledKey>, Vec<PolledKey>) = keys.iter().partition(|key| {
-            !self.store.ranking.outranks(now.wall, Some(key.version), self.store.version_at(key.key_hash))
+            let stored = self.store.version_at(key.key_hash);
+            !self.store.ranking.outranks(now.wall, Some(key.version), stored)
+                && !stored.is_some_and(|winner| self.may_precede_write_of(from, winner))
         });
         self.acks.record_key_query(now.mono, from, &missing);
         let seen: Vec<RumorId> = held.iter().map(PolledKey::id).collect();

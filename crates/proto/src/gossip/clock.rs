@@ -31,7 +31,9 @@ impl Gossip {
     /// corrected.
     pub(crate) fn stamps_ahead(&self, now: Now) -> Duration {
         let newest = self.store.clock.read(now.wall).wall().0;
-        let refused_ms = newest.saturating_sub(now.wall.0).saturating_sub(CLOCK_AHEAD_MAX.as_millis() as u64);
+        // After a right clock has jumped back, the timestamps are ahead of it, but not of the peers' clocks.
+        let peers_ms = self.health.clocks.majority_time(now.mono).map_or(0, |wall| wall.0).max(now.wall.0);
+        let refused_ms = newest.saturating_sub(peers_ms).saturating_sub(CLOCK_AHEAD_MAX.as_millis() as u64);
         Duration::from_millis(refused_ms)
     }
 

@@ -1,5 +1,5 @@
 //! Writes and renews ephemeral values, which exist only while their writer is live. See
-//! docs/protocol/ephemeral.md.
+//! docs/protocol/spreading.md#ephemeral-values.
 
 use std::collections::BTreeMap;
 use std::mem::take;

@@ -63,7 +63,12 @@ impl Gossip {
             }
             match self.transfer.handle_message(now, stream, sender, message, &self.roster) {
                 Delivered::Nothing => {}
-                Delivered::OversizedEntry => self.health.capacity.record_missing_entry(now),
+                Delivered::OversizedEntry { wanted_key_hash } => {
+                    self.health.capacity.record_missing_entry(now);
+                    if let Some(key_hash) = wanted_key_hash {
+                        self.handoff.pulls.handle_oversized(now.mono, key_hash, None);
+                    }
+                }
                 Delivered::Record { hop, record, repair } => {
                     let source = if repair { Source::Repair(hop) } else { Source::Rumor(hop) };
                     if self.handle_record(now, sender, &record, source) && repair {

@@ -9,7 +9,7 @@ use super::retention::writer_of;
 use crate::replication::handover::HandoverEntries;
 use crate::shared::budget::Class;
 use crate::shared::config::RepairRule;
-use crate::shared::entry::{Entry, Version};
+use crate::shared::entry::{Entry, NAMESPACED, Version};
 use crate::shared::member::{CAPABILITIES, MemberId};
 use crate::shared::output::Event;
 use crate::shared::record::{Record, RumorId};
@@ -18,6 +18,9 @@ use crate::shared::roster::Roster;
 use crate::shared::wire::{GapReport, HOP_COLD, Message};
 use crate::state::store::Store;
 use crate::time::{Now, Second};
+
+/// Prefix of the namespaces in which hearsay keeps its own records, such as the announcements of leaders.
+const INTERNAL_NAMESPACES: &[u8] = b"hearsay/";
 
 /// The store, together with the member table that resolves the writers of its entries.
 struct Entries<'a>(&'a Store, &'a Roster);
@@ -33,6 +36,15 @@ impl HandoverEntries for Entries<'_> {
 
     fn is_current(&self, id: RumorId) -> bool {
         self.0.known(id) == Known::Yes
+    }
+
+    fn matters_after_leave(&self, id: RumorId) -> bool {
+        self.0.find(id).is_some_and(|entry| {
+            let name = entry.key.strip_prefix(NAMESPACED);
+            let is_internal = name.is_some_and(|name| name.starts_with(INTERNAL_NAMESPACES));
+            // A leader that steps down deletes its ephemeral announcement.
+            if entry.tombstone { !is_internal } else { !entry.is_ephemeral() }
+        })
     }
 
     fn writer_of(&self, version: Version) -> MemberId {
@@ -57,12 +69,18 @@ impl Gossip {
     /// lost.
     pub(super) fn end_handover(&mut self) {
         let entries = Entries(&self.store, &self.roster);
-        let Some(writes) = self.handover.finish(&self.roster, &entries, self.join.is_joining()) else {
+        let is_isolated = !self.handover.target().is_some_and(|id| self.roster.is_alive(id));
+        // Saved writes replicate after the next start.
+        let is_stranded =
+            !self.persistence.is_on() && self.with_view(|view| self.forming.waits_for_seeds(view));
+        let Some(writes) =
+            self.handover.finish(&self.roster, &entries, self.join.is_joining() || is_stranded)
+        else {
             return;
         };
         self.transfer.reserve_for(None);
         if writes > 0 {
-            self.emit(Event::WritesUnconfirmed { writes: writes as u64 });
+            self.emit(Event::WritesUnconfirmed { writes: writes as u64, is_isolated });
         }
     }
 

@@ -9,10 +9,11 @@ use hearsay_locks::types::Term;
 
 use super::Gossip;
 use crate::coordination::forming::{Forming, Sign};
-use crate::health::{ClockOff, Lost, live_peers};
+use crate::health::{ClockOff, Lost, SeedMismatch, live_peers};
 use crate::shared::budget::Class;
 use crate::shared::member::{Member, MemberId};
 use crate::shared::output::StreamId;
+use crate::shared::seeds::SeedFailure;
 use crate::shared::wire::{self, Cluster, Framing, Header, Message};
 use crate::state::store::{Filling, Quota, Usage};
 use crate::time::Now;
@@ -34,6 +35,8 @@ pub struct HealthSignals {
     pub stamps_ahead: Duration,
     /// Whether this member is ready for traffic; see [`Gossip::may_serve`].
     pub joined: bool,
+    /// Whether this member serves old values because its clock is behind, so that it must get no traffic.
+    pub has_slow_clock: bool,
     /// How long ago the host should have called [`Gossip::handle_timeout`].
     pub late: Duration,
     /// How much later than usual this member detects a lost host because it is short of CPU (`D20`).
@@ -43,8 +46,10 @@ pub struct HealthSignals {
     /// The addresses of unresponsive seeds. Reported only if this member is alone or not synced, or if there are
     /// more unresponsive seeds than live members.
     pub silent_seeds: Vec<SocketAddr>,
+    /// The seeds that are not members, while a lock call waits for the first voters.
+    pub awaited_seeds: Vec<SocketAddr>,
     /// Seeds that failed to resolve, each with the reason. Reported only while this member is alone.
-    pub unresolved_seeds: Vec<(String, String)>,
+    pub unresolved_seeds: Vec<SeedFailure>,
     /// See [`Gossip::lacks_cluster`].
     pub is_alone: bool,
     /// Whether this member waits indefinitely for a seed to respond.
@@ -108,7 +113,7 @@ impl Gossip {
         if self.join.is_ready()
             && self.with_view(|view| self.forming.awaits_listing(now.mono, view, &self.locking.locks))
         {
-            unresolved_seeds.iter_mut().for_each(|(_, reason)| *reason += "; claims wait for an address");
+            unresolved_seeds.iter_mut().for_each(|(_, error)| error.text += "; claims wait for an address");
         }
         HealthSignals {
             is_alone,
@@ -118,6 +123,7 @@ impl Gossip {
             lost: findings.lost.into_iter().chain(self.missing_seeds(now)).collect(),
             stamps_ahead: self.stamps_ahead(now),
             joined: self.may_serve(),
+            has_slow_clock: health.clocks.has_fallen_behind(),
             late: now.mono.since(self.wait_deadline.min(now.mono)),
             detection_delay: self.detector.detection_delay(),
             clocks: health.clocks.named_wrong_clocks(now.mono, &self.roster),
@@ -127,6 +133,7 @@ impl Gossip {
                 is_alone || !self.join.has_all_it_can_store(),
                 &self.roster,
             ),
+            awaited_seeds: self.awaited_seeds(),
             unresolved_seeds,
             waits: self.with_view(|view| self.forming.waits_for_seeds(view)),
             looped_seed: self.with_view(Forming::looped_seed),
@@ -157,6 +164,20 @@ impl Gossip {
             entries_refused: health.capacity.entries_refused(),
             full_members: health.capacity.full_members(now.mono, &self.roster),
         }
+    }
+
+    fn awaited_seeds(&self) -> Vec<SocketAddr> {
+        let locks = &self.locking.locks;
+        if !self.join.is_ready() || !locks.lacks_group() || locks.is_idle() {
+            return Vec::new();
+        }
+        let missing = self.with_view(|view| self.forming.missing_seeds(view));
+        missing.iter().filter_map(|seed| seed.parse().ok()).collect()
+    }
+
+    /// Records whether a TCP probe of `address` has found a process of another cluster. Only error messages use it.
+    pub fn record_seed_mismatch(&mut self, now: Now, address: SocketAddr, mismatch: Option<SeedMismatch>) {
+        self.health.foreign_seeds.record(now.mono, address, mismatch);
     }
 
     /// Takes the name and maximum of each limit that was reached since the last call.

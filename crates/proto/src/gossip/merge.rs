@@ -87,7 +87,11 @@ impl Gossip {
         if source == Source::Rumor(HOP_REQUESTED) {
             self.rumors.handle_response(from, received.rumor);
         }
-        self.handoff.pulls.handle_entry(now.mono, hash.key_hash, entry.version);
+        if entry.value.len() > self.config.limits.value_bytes_max {
+            self.handoff.pulls.handle_oversized(now.mono, hash.key_hash, Some(entry.version));
+        } else {
+            self.handoff.pulls.handle_entry(now.mono, hash.key_hash, entry.version);
+        }
         if !self.admit_entry(now, received, &hash) {
             return false;
         }

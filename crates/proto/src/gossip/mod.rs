@@ -64,7 +64,7 @@ use crate::coordination::updates::Updates;
 pub use crate::coordination::updates::{
     UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten,
 };
-pub use crate::health::{ClockOff, Discarded, Lost};
+pub use crate::health::{ClockOff, Discarded, Lost, SeedMismatch};
 use crate::health::{Discards, Health};
 use crate::membership::blocked::BlockedLoops;
 pub use crate::membership::blocked::{BlockReport, OwnBlocks};

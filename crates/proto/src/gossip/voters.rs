@@ -15,8 +15,8 @@ use crate::health::scan_interval;
 use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::member::{
-    BOOTSTRAPS_MANUALLY, DECLINES_TO_VOTE, HANDS_OFF_WRITES, HAS_LOCKS, HAS_LONG_LEASES, HAS_SHORT_LEASES,
-    ID_HAS_HOST_HASH, MemberId, Profile,
+    BOOTSTRAPS_MANUALLY, DECLINES_TO_VOTE, HANDS_OFF_WRITES, HAS_LOCKS, HAS_LONG_LEASES, ID_HAS_HOST_HASH,
+    MemberId, Profile,
 };
 use crate::shared::wire::{
     HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_STALE, HEADER_UNREADY, Header,
@@ -49,7 +49,7 @@ pub(super) fn has_host_hash(id: MemberId, host: u64) -> bool {
 /// The capability bits that peers use when they choose lock voters and leases.
 pub(super) fn capabilities(config: &Config) -> u64 {
     let voting = if config.locks.declines_to_vote { DECLINES_TO_VOTE } else { 0 };
-    let leases = if config.locks.has_long_leases { HAS_LONG_LEASES } else { HAS_SHORT_LEASES };
+    let leases = if config.locks.has_long_leases { HAS_LONG_LEASES } else { 0 };
     let bootstrap = if config.locks.is_bootstrap_manual { BOOTSTRAPS_MANUALLY } else { 0 };
     let host = if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 };
     HANDS_OFF_WRITES | voting | leases | bootstrap | host

@@ -9,6 +9,7 @@ pub mod catch_up;
 mod clock;
 mod departures;
 mod discards;
+mod foreign_seeds;
 pub mod heal;
 pub mod logging;
 mod missing;
@@ -21,6 +22,7 @@ use std::time::Duration;
 pub use capacity::StoreLevel;
 pub use clock::{CLOCK_SEND_INTERVAL, ClockOff};
 pub use discards::{Discarded, Discards};
+pub use foreign_seeds::SeedMismatch;
 pub use reports::Lost;
 
 use crate::shared::config::Config;
@@ -45,6 +47,7 @@ pub struct Health {
     pub catch_up: catch_up::CatchUp,
     pub departures: departures::DepartureQuestions,
     pub missing: missing::MissingPeers,
+    pub foreign_seeds: foreign_seeds::ForeignSeeds,
     pub capacity: capacity::Capacity,
     pub reports: reports::Reports,
     pub logger: logging::Logger,
@@ -58,6 +61,7 @@ impl Health {
             catch_up: catch_up::CatchUp::new(config),
             departures: departures::DepartureQuestions::default(),
             missing: missing::MissingPeers::default(),
+            foreign_seeds: foreign_seeds::ForeignSeeds::default(),
             capacity: capacity::Capacity::new(config),
             reports: reports::Reports::default(),
             logger: logging::Logger::default(),

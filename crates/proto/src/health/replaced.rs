@@ -1,7 +1,12 @@
 //! Guesses which dead members have been replaced, so that health reports do not list them as lost.
 //!
 //! An orchestrator gives replacement processes new names and addresses, and an old process that exits without
-//! a graceful leave counts as dead.
+//! a graceful leave counts as dead. A death is made up for once there are as many similar members as before it.
+//! The number before it is not simply the live count, which a rolling update raises or lowers for a while. So
+//! each start is paired with at most one departure, graceful or not, and the deaths without a pair remain.
+//!
+//! A scale-down within [`OVERLAP_MAX_MS`] of a replacement looks like a restart beside a death. The dead member
+//! is then reported, because a needless warning is better than a hidden loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,31 +15,37 @@ use crate::shared::member::{Liveness, MemberId, Profile};
 use crate::shared::roster::Roster;
 use crate::time::{Mono, Now};
 
-/// A new process can count as the replacement of a dead member if it started at most this many milliseconds
-/// before the death. If it also started within this time of the dead member's own start, the two count as
-/// parallel replicas instead.
-const REPLACEMENT_OVERLAP_MAX_MS: u64 = 300_000;
+/// A new process can succeed a member if it started at most this many milliseconds before that member's
+/// departure. If it also started within this time of a dead member's own start, the two count as parallel
+/// replicas instead. A graceful restart is expected to take no longer either.
+const OVERLAP_MAX_MS: u64 = 300_000;
+/// Events within this many milliseconds count as simultaneous. It covers the detection of a crash.
+const SIMULTANEOUS_MS: u64 = 10_000;
 
-/// A dead member and the time of its death, in milliseconds of the wall clock.
-struct Death<'a> {
+/// A member that has died or left. All times in this module are milliseconds of the wall clock.
+#[derive(Clone, Copy)]
+struct Departure<'a> {
     profile: &'a Profile,
+    at: u64,
+    is_death: bool,
+}
+
+/// A member that may have succeeded another.
+#[derive(Clone, Copy)]
+struct Start<'a> {
+    profile: &'a Profile,
+    /// When the first process with this name started. A restart under the same name adds no member.
     at: u64,
 }
 
-/// A member that may have replaced a dead one.
-struct Candidate<'a> {
-    profile: &'a Profile,
-    /// When the first process with this name started, in milliseconds of the wall clock. A restart under the same
-    /// name adds no member.
-    first_start: u64,
-}
+impl Departure<'_> {
+    fn began(&self) -> u64 {
+        self.profile.generation.0
+    }
 
-impl Death<'_> {
-    fn is_followed_by(&self, other: &Candidate<'_>) -> bool {
-        let (began, started) = (self.profile.generation.0, other.first_start);
-        started >= self.at
-            || started + REPLACEMENT_OVERLAP_MAX_MS >= self.at
-                && started >= began + REPLACEMENT_OVERLAP_MAX_MS
+    /// The earliest start of a process that can replace this dead member.
+    fn successors_from(&self) -> u64 {
+        self.at.saturating_sub(OVERLAP_MAX_MS).max(self.began() + OVERLAP_MAX_MS).min(self.at)
     }
 }
 
@@ -54,48 +65,145 @@ fn are_alike(a: &Profile, b: &Profile) -> bool {
         || a.tags.is_empty() && b.tags.is_empty()
 }
 
-/// Removes the candidates that run at the address of an earlier process in `gone`, and returns those earlier
-/// processes. Such a candidate has replaced its predecessor and no other member.
-fn match_by_address(gone: &[&Profile], candidates: &mut Vec<Candidate<'_>>) -> BTreeSet<MemberId> {
-    let mut newest_at: BTreeMap<_, _> = gone.iter().map(|profile| (profile.address, 0)).collect();
-    for Candidate { profile, .. } in candidates.iter() {
-        newest_at.entry(profile.address).and_modify(|newest| *newest = profile.generation.0.max(*newest));
+/// Removes each departure whose address a later process has taken, together with that start. Returns the members
+/// of these departures.
+fn pair_by_address(departures: &mut Vec<Departure<'_>>, starts: &mut Vec<Start<'_>>) -> BTreeSet<MemberId> {
+    let first_death = departures.iter().find(|gone| gone.is_death).map_or(0, |gone| gone.at);
+    let mut starts_at: BTreeMap<_, Vec<&Profile>> = BTreeMap::new();
+    for start in starts.iter() {
+        starts_at.entry(start.profile.address).or_default().push(start.profile);
     }
-    let mut found = BTreeSet::new();
-    for old in gone {
-        let succeeds =
-            |c: &Candidate<'_>| c.profile.address == old.address && c.profile.generation > old.generation;
-        if newest_at.get(&old.address) > Some(&old.generation.0)
-            && let Some(index) = candidates.iter().position(succeeds)
+    let (mut succeeded, mut successors) = (BTreeSet::new(), BTreeSet::new());
+    // An address that was given up long before the deaths may have been assigned anew.
+    for Departure { profile: old, .. } in
+        departures.iter().filter(|gone| gone.at + OVERLAP_MAX_MS >= first_death)
+    {
+        if let Some(there) = starts_at.get_mut(&old.address)
+            && let Some(index) = there.iter().position(|new| new.generation > old.generation)
         {
-            candidates.remove(index);
-            found.insert(old.id);
+            successors.insert(there.remove(index).id);
+            succeeded.insert(old.id);
         }
     }
-    found
+    departures.retain(|gone| !succeeded.contains(&gone.profile.id));
+    starts.retain(|start| !successors.contains(&start.profile.id));
+    succeeded
 }
 
-/// Returns the members in `deaths` and `left` that have a replacement. Each candidate replaces at most one member.
-/// `deaths` must be sorted by time.
-fn replaced(
-    deaths: &[Death<'_>],
-    left: &[&Profile],
-    mut candidates: Vec<Candidate<'_>>,
-) -> BTreeSet<MemberId> {
-    candidates.sort_unstable_by_key(|c| (c.first_start, c.profile.id));
-    let gone: Vec<&Profile> = deaths.iter().map(|death| death.profile).chain(left.iter().copied()).collect();
-    let mut found = match_by_address(&gone, &mut candidates);
-    for death in deaths {
-        let first = candidates.partition_point(|c| !death.is_followed_by(c));
-        let replaces =
-            |c: &Candidate<'_>| c.profile.id != death.profile.id && are_alike(death.profile, c.profile);
-        if !found.contains(&death.profile.id)
-            && let Some(index) = candidates.iter().skip(first).position(replaces)
-        {
-            candidates.remove(first + index);
-            found.insert(death.profile.id);
+/// Pairs starts with departures. It must get both in the order of time.
+#[derive(Default)]
+struct Pairing<'a> {
+    /// The departures that no start has made up for, oldest first.
+    vacancies: Vec<Departure<'a>>,
+    /// The starts that have made up for no departure, oldest first.
+    spares: Vec<Start<'a>>,
+    /// The deaths that have a replacement.
+    replaced: Vec<(Departure<'a>, Start<'a>)>,
+    /// When each dead member started, in ascending order.
+    starts_of_dead: Vec<u64>,
+}
+
+impl<'a> Pairing<'a> {
+    fn add_start(&mut self, start: Start<'a>) {
+        let Some(index) = self.vacancy_for(&start) else { return self.spares.push(start) };
+        let gone = self.vacancies.remove(index);
+        if gone.is_death {
+            self.replaced.push((gone, start));
         }
     }
+
+    /// The vacancy that a start fills: that of a restart, or else the most recent one.
+    fn vacancy_for(&self, start: &Start<'_>) -> Option<usize> {
+        let newest = |fits: &dyn Fn(&Departure<'_>) -> bool| {
+            // With a clock that is ahead, a member's start can follow its own departure.
+            let is_other = |gone: &Departure<'_>| gone.profile.id != start.profile.id;
+            self.vacancies
+                .iter()
+                .rposition(|gone| fits(gone) && is_other(gone) && are_alike(gone.profile, start.profile))
+        };
+        newest(&|gone| !gone.is_death && gone.at + OVERLAP_MAX_MS >= start.at).or_else(|| {
+            // An older leave was a scale-down. It counts only after a death, whose count it has lowered further.
+            let death = newest(&|gone| gone.is_death)?;
+            let host = start.profile.address.ip();
+            let leave = newest(&|gone| !gone.is_death).filter(|leave| *leave > death);
+            leave
+                .or_else(|| newest(&|gone| gone.is_death && gone.profile.address.ip() == host))
+                .or(Some(death))
+        })
+    }
+
+    fn add_departure(&mut self, gone: Departure<'a>) {
+        if self.take_spare(gone) {
+            return;
+        }
+        let Some(index) = self.mistaken_replacement(&gone) else { return self.vacancies.push(gone) };
+        let (death, start) = self.replaced.remove(index);
+        if gone.is_death {
+            self.replaced.push((gone, start));
+        }
+        if !self.take_spare(death) {
+            self.vacancies.insert(self.vacancies.partition_point(|other| other.at <= death.at), death);
+        }
+    }
+
+    /// Pairs a departure with a process that started shortly before it, as in the surge of a rolling update. A
+    /// short-lived process that leaves is paired with its own start. Returns whether there was such a start.
+    fn take_spare(&mut self, gone: Departure<'a>) -> bool {
+        let from = if gone.is_death { gone.successors_from() } else { self.successors_of_leave_from(&gone) };
+        let fits = |start: &Start<'_>| {
+            (!gone.is_death || start.profile.id != gone.profile.id) && are_alike(gone.profile, start.profile)
+        };
+        let first = self.spares.partition_point(|start| start.at < from);
+        let Some(index) = self.spares.iter().skip(first).position(fits) else { return false };
+        let start = self.spares.remove(first + index);
+        if gone.is_death {
+            self.replaced.push((gone, start));
+        }
+        true
+    }
+
+    /// The earliest start that can make up for a leave. Processes that started together with a dead member cannot,
+    /// because they are part of the count that the cluster must return to.
+    fn successors_of_leave_from(&self, gone: &Departure<'_>) -> u64 {
+        let together_until = gone.began() + SIMULTANEOUS_MS;
+        let next = self.starts_of_dead.partition_point(|began| began + SIMULTANEOUS_MS < gone.began());
+        let started_with_dead = self.starts_of_dead.get(next).is_some_and(|began| *began <= together_until);
+        let own = if started_with_dead { together_until } else { gone.began() };
+        let missing = self.vacancies.iter().filter(|other| other.is_death).map(Departure::successors_from);
+        missing.fold(own.max(gone.at.saturating_sub(OVERLAP_MAX_MS)), u64::max)
+    }
+
+    /// Finds a process that seemed to replace a dead member, but has turned out to succeed `gone`: in a surge, or
+    /// because a supervisor restarted `gone` before its crash was detected.
+    fn mistaken_replacement(&self, gone: &Departure<'_>) -> Option<usize> {
+        let from = if gone.is_death {
+            gone.successors_from().max(gone.at.saturating_sub(SIMULTANEOUS_MS))
+        } else {
+            gone.began().max(gone.at.saturating_sub(OVERLAP_MAX_MS))
+        };
+        self.replaced
+            .iter()
+            .rposition(|(_, start)| start.at >= from && are_alike(gone.profile, start.profile))
+    }
+}
+
+/// Returns the dead members that have a replacement, and possibly some that have left.
+fn replaced(mut departures: Vec<Departure<'_>>, mut starts: Vec<Start<'_>>) -> BTreeSet<MemberId> {
+    departures.sort_unstable_by_key(|gone| (gone.at, gone.profile.id));
+    starts.sort_unstable_by_key(|start| (start.at, start.profile.id));
+    let mut pairing = Pairing::default();
+    pairing.starts_of_dead.extend(departures.iter().filter(|gone| gone.is_death).map(Departure::began));
+    pairing.starts_of_dead.sort_unstable();
+    let mut found = pair_by_address(&mut departures, &mut starts);
+    let mut starts = starts.into_iter().peekable();
+    for gone in departures {
+        while let Some(start) = starts.next_if(|start| start.at < gone.at) {
+            pairing.add_start(start);
+        }
+        pairing.add_departure(gone);
+    }
+    starts.for_each(|start| pairing.add_start(start));
+    found.extend(pairing.replaced.iter().map(|(death, _)| death.profile.id));
     found
 }
 
@@ -103,22 +211,13 @@ fn replaced(
 pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> {
     let profile = |id: MemberId| roster.profile(id).map(Arc::as_ref);
     let wall_ms = |since: Mono| now.wall.0.saturating_sub(now.mono.since(since).as_millis() as u64);
-    let (dead, left): (Vec<_>, Vec<_>) =
-        roster.gone().partition(|(id, _)| roster.liveness(*id) == Some(Liveness::Dead));
-    let deaths = dead
-        .iter()
-        .rev()
-        .filter_map(|&(id, since)| Some(Death { profile: profile(id)?, at: wall_ms(since) }));
-    let deaths: Vec<Death<'_>> = deaths.collect();
-    let earliest = deaths.first().map_or(0, |death| death.at.saturating_sub(REPLACEMENT_OVERLAP_MAX_MS));
-    // An address that was given up long before the death may have been assigned anew.
-    let left =
-        left.iter().filter(|(_, since)| wall_ms(*since) >= earliest).filter_map(|(id, _)| profile(*id));
+    let departures = roster.gone().filter_map(|(id, since)| {
+        let is_death = roster.liveness(id) == Some(Liveness::Dead);
+        Some(Departure { profile: profile(id)?, at: wall_ms(since), is_death })
+    });
     let all = roster.live_ids().chain(roster.gone().map(|(id, _)| id)).filter_map(profile);
-    let candidates = all
-        .filter(|profile| profile.generation.0 >= earliest)
-        .map(|profile| Candidate { profile, first_start: roster.first_generation(profile).0 });
-    replaced(&deaths, &Vec::from_iter(left), candidates.collect())
+    let starts = all.map(|profile| Start { profile, at: roster.first_generation(profile).0 });
+    replaced(departures.collect(), starts.collect())
 }
 
 #[cfg(test)]
@@ -141,16 +240,11 @@ mod tests {
     /// Returns the IDs of the dead members without a replacement. Each input has the minute of its death, or
     /// 0 if it is live.
     fn missing(members: &[(Profile, u64)]) -> Vec<u64> {
-        let mut deaths: Vec<Death<'_>> = members
-            .iter()
-            .filter(|(_, died)| *died > 0)
-            .map(|(profile, died)| Death { profile, at: died * MINUTE })
-            .collect();
-        deaths.sort_by_key(|death| death.at);
-        let candidates =
-            members.iter().map(|(profile, _)| Candidate { profile, first_start: profile.generation.0 });
-        let found = replaced(&deaths, &[], candidates.collect());
-        deaths.iter().map(|death| death.profile.id).filter(|id| !found.contains(id)).map(|id| id.0).collect()
+        let dead = || members.iter().filter(|(_, died)| *died > 0);
+        let deaths = dead().map(|(profile, died)| Departure { profile, at: died * MINUTE, is_death: true });
+        let starts = members.iter().map(|(profile, _)| Start { profile, at: profile.generation.0 });
+        let found = replaced(deaths.collect(), starts.collect());
+        dead().map(|(profile, _)| profile.id).filter(|id| !found.contains(id)).map(|id| id.0).collect()
     }
 
     #[test]
@@ -280,5 +374,138 @@ mod tests {
         table.stop(2, Liveness::Dead);
         table.start(9, "api-9", 3);
         assert!(table.is_replaced(2));
+    }
+
+    /// Plays a story, and returns the dead members without a replacement. `+4` starts member 4 under a new name
+    /// and address, `-4` makes it leave, and `x4` kills it. Steps are `step_ms` apart, and `~` waits for an hour.
+    /// Members 1 to 4 run from the beginning, and member 1 watches.
+    fn missing_after(story: &str, step_ms: u64) -> Vec<u64> {
+        let at = |ms: u64| Now { mono: Mono(ms * 1_000_000), wall: Wall(ms) };
+        let record = |id: u64, ms: u64| {
+            Table::record(Profile {
+                generation: Generation(ms),
+                ..member(id, &format!("api-{id}"), "api", 0)
+            })
+        };
+        let day = std::time::Duration::from_secs(86_400);
+        let mut roster = Roster::new(RecordHasher::new("test"), record(1, 0), 7, 64, day);
+        for id in 2..=4 {
+            roster.merge(at(id), &record(id, id));
+        }
+        let mut ms = 4;
+        for step in story.split(' ') {
+            ms += step_ms;
+            let id = || step[1..].parse::<u64>().unwrap();
+            match &step[..1] {
+                "~" => ms += 60 * MINUTE,
+                "+" => drop(roster.merge(at(ms), &record(id(), ms))),
+                "-" => drop(roster.set_liveness(at(ms).mono, MemberId(id()), Liveness::Left)),
+                _ => drop(roster.set_liveness(at(ms).mono, MemberId(id()), Liveness::Dead)),
+            }
+        }
+        let found = replaced_members(at(ms), &roster);
+        roster.dead_ids().filter(|id| !found.contains(id)).map(|id| id.0).collect()
+    }
+
+    /// Checks stories at a slow and a fast pace. With `is_young`, also in a cluster that has just started.
+    fn check_stories(is_young: bool, stories: &[(&str, &[u64])]) {
+        for (story, expected) in stories {
+            for step_ms in [15_000, MINUTE] {
+                assert_eq!(missing_after(&format!("~ {story}"), step_ms), *expected, "{story}, {step_ms} ms");
+            }
+            for step_ms in [100, 15_000].into_iter().filter(|_| is_young) {
+                assert_eq!(missing_after(story, step_ms), *expected, "young: {story}, {step_ms} ms");
+            }
+        }
+    }
+
+    #[test]
+    fn restart_under_a_new_name_hides_no_death() {
+        check_stories(
+            true,
+            &[
+                ("x2 -3 +5", &[2]),
+                ("-3 x2 +5", &[2]),
+                ("-3 +5 x2", &[2]),
+                ("x2 x3 +5", &[2]),
+                ("x2 -3 ~ +5", &[2]),
+                ("x2 -3 +5 -4 +6 -5 +7", &[2]),
+                ("x2 -3 +5 +6", &[]),
+                ("-3 x2 +5 +6", &[]),
+                ("x2 +5 -3 +6", &[]),
+            ],
+        );
+    }
+
+    #[test]
+    fn surge_of_a_rolling_update_hides_no_death_and_invents_none() {
+        check_stories(
+            true,
+            &[("x2 +5 -3 +6 -4", &[2]), ("x2 +5 +6 -3 -4", &[2]), ("x2 +5 +6 -3 +7 -4", &[])],
+        );
+        check_stories(
+            false,
+            &[
+                ("+5 x2 -3 +6 -4", &[2]),
+                ("+5 -3 x2 +6 -4", &[2]),
+                ("+5 -3 x2 +6 +7 -4", &[]),
+                ("+5 x2 +6 x3 +7 x4", &[]),
+                ("+5 -2 +6 -3 +7 -4 x6", &[6]),
+                ("+5 -2 +6 -3 +7 -4 x6 +8", &[]),
+                ("+5 +6 +7 -2 -3 -4 x6 +8", &[]),
+            ],
+        );
+    }
+
+    #[test]
+    fn scale_down_neither_hides_a_death_nor_undoes_its_replacement() {
+        check_stories(
+            true,
+            &[
+                ("x2 -3", &[2]),
+                ("-3 -4 ~ x2", &[2]),
+                ("-3 -4 ~ x2 +5", &[]),
+                ("x2 +5 ~ -3 -4", &[]),
+                ("-4 ~ +5 x2 +6 x3", &[]),
+            ],
+        );
+    }
+
+    #[test]
+    fn each_crashed_pod_needs_a_replacement_of_its_own() {
+        check_stories(
+            true,
+            &[
+                ("x2 +5", &[]),
+                ("x2 x3 +5 +6", &[]),
+                ("x2 +5 x5", &[5]),
+                ("x2 +5 x5 +6 x6 +7", &[]),
+                ("x2 +5 x3", &[3]),
+            ],
+        );
+        // The supervisor is faster than the failure detector.
+        assert_eq!(missing_after("~ x2 ~ +5 x3", 2_000), [2]);
+    }
+
+    #[test]
+    fn short_lived_member_neither_replaces_a_dead_one_nor_uses_up_its_replacement() {
+        check_stories(
+            false,
+            &[
+                ("x2 +5 -5", &[2]),
+                ("+5 -5 x2", &[2]),
+                ("+5 -5 x2 +6", &[]),
+                ("x2 +5 +6 -6", &[]),
+                ("+5 x2 +6 -5", &[]),
+            ],
+        );
+    }
+
+    #[test]
+    fn new_process_replaces_the_dead_member_of_its_own_host() {
+        let address = std::net::SocketAddr::new(member(1, "", "", 0).address.ip(), 1);
+        let successor = Profile { address, ..member(9, "a9", "api", 30) };
+        let members = [(member(1, "a1", "api", 0), 20), (member(2, "a2", "api", 0), 21), (successor, 0)];
+        assert_eq!(missing(&members), [2]);
     }
 }

@@ -1,7 +1,7 @@
 //! Replication acknowledgements: counts the members that have a version of a key.
 //!
 //! While a caller waits, this member sends POLL to its peers. Those that have the version or a newer one
-//! respond with SEEN. See `docs/protocol/queries.md`.
+//! respond with SEEN. See `docs/protocol/messaging.md#queries`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

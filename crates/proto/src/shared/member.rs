@@ -99,7 +99,8 @@ pub const IS_FORWARDED: u64 = 1 << 41;
 /// Capability bit: the member has encryption keys, uses the Noise handshake (`H1`), and accepts datagrams
 /// that are bound to its ID (`H6`).
 pub const HAS_NOISE: u64 = 1 << 42;
-/// Capability bit: the member passes the writes of lock holders on (`L35`).
+/// Capability bit: the member passes the writes of lock holders on (`L35`). Only release 0.2 reads it, and
+/// sends no such writes to a member without it.
 pub const HANDS_OFF_WRITES: u64 = 1 << 44;
 /// Capability bit: the member merges and forwards batches of entries (`T15`).
 pub const TAKES_BATCHES: u64 = 1 << 49;
@@ -113,9 +114,6 @@ pub const ID_HAS_HOST_HASH: u64 = 1 << 53;
 pub const DECLINES_TO_VOTE: u64 = 1 << 57;
 /// Capability bit: the member has `locks.bootstrap: 'manual'` (`L34`).
 pub const BOOTSTRAPS_MANUALLY: u64 = 1 << 56;
-/// Capability bit: the member has the lock leases of the profiles `local` and `lan` (`L32`). Only the
-/// previous release reads it.
-pub const HAS_SHORT_LEASES: u64 = 1 << 62;
 /// Capability bit: the member has the lock leases of the profile `wan` (`L32`).
 pub const HAS_LONG_LEASES: u64 = 1 << 58;
 /// Capability bit: the member has a storage directory, and reports the list of lock voters that it has saved

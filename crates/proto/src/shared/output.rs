@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use hearsay_locks::types::{Term, Time};
 
+use crate::shared::config::SeedError;
 use crate::shared::entry::{Entry, Version};
 use crate::shared::log_record::LogRecord;
 use crate::shared::member::{Member, MemberId};
@@ -157,7 +158,7 @@ pub enum Event {
     SeedFailed {
         /// The seed as the user wrote it.
         seed: String,
-        error: String,
+        error: SeedError,
     },
     /// This address belongs to a member of another cluster, which was not merged with this one (`J9`).
     /// Emitted at most once an hour for each address.
@@ -204,6 +205,12 @@ pub enum Event {
     /// This member is leaving with writes that no remaining member has confirmed. They may be lost (`J5`).
     WritesUnconfirmed {
         writes: u64,
+        /// Whether no other member was reachable, as opposed to the leave running out of time.
+        is_isolated: bool,
+    },
+    /// This member has stopped without saving the changes of this many keys. The host emits it, not the engine.
+    WritesUnsaved {
+        changes: u64,
     },
     /// The leave has been announced, so the host may stop this member.
     LeaveEnded,
@@ -319,6 +326,9 @@ pub enum LockRefusal {
     /// This member was granted the lock, but has returned it because it lacks writes of earlier holders (`L35`).
     /// The caller should repeat the request.
     MissingWrites,
+    /// This member has returned the lock, because an earlier holder wrote a value that exceeds this member's
+    /// `limits.valueBytesMax`, which is `bytes_max`.
+    OversizedWrite { bytes_max: usize },
 }
 
 /// The result of `set` or `delete`.

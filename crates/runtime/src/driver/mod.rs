@@ -22,7 +22,6 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use hearsay_proto::gossip::Gossip;
-use hearsay_proto::log_record::{Fact, LogLevel, LogRecord};
 use hearsay_proto::messenger_interface::FromEngine;
 use hearsay_proto::output::{Event, Output, StreamId};
 use hearsay_proto::time::{Mono, Now};
@@ -492,9 +491,7 @@ impl Driver {
                 .shared
                 .with_while_stopping(|gossip, _| gossip.flush().saturating_sub(gossip.persisted()));
             if let Some(changes) = unsaved.filter(|changes| *changes > 0) {
-                let facts = vec![("changes", Fact::Number(changes as f64))];
-                let text = "stopped before all writes were saved";
-                self.listener.event(Event::Logged(LogRecord { level: LogLevel::Warn, text, facts }));
+                self.listener.event(Event::WritesUnsaved { changes });
             }
         }
         // Release the port last. A replacement process waits for the port, and then expects the storage

@@ -73,6 +73,7 @@ fn no_group_findings(problem: BootstrapProblem, gossip: &Gossip, now: Now) -> Ve
     }
     let for_voter = |voter: &EarlierVoter| {
         let found = found.clone().with_detail(wait.describe(std::slice::from_ref(voter)));
+        let found = found.with_reason_if(voter.has_namesake, "name-reused");
         found.with_member(voter.name.as_ref()).fact("hadStorage", f64::from(u8::from(!voter.is_diskless)))
     };
     wait.voters.iter().map(for_voter).collect()
@@ -150,7 +151,8 @@ pub(super) fn add_unresponsive_findings(
     let waits = |found: Finding| if signals.waits { found.fact("waits", 1.0) } else { found };
     for (seed, error) in signals.unresolved_seeds.iter().take(SILENT_SEEDS_MAX) {
         let found = Finding { address: Some(seed.clone()), ..finding("seed-unresolved", true) };
-        findings.push(waits(found.with_detail(error.clone())));
+        let found = found.with_reason_if(error.is_beyond_loopback, "beyond-loopback");
+        findings.push(waits(found.with_detail(&error.text)));
     }
     let seeds = signals.silent_seeds.iter().map(|&seed| {
         let found = match shared.diagnostics.diagnosis(now, seed) {

@@ -22,6 +22,8 @@ pub struct Finding {
     pub address: Option<String>,
     /// Further detail, such as the operating system's error.
     pub detail: Option<String>,
+    /// Tells cases of one code apart for the library's own use. `ts/addon/reader.ts` lists the values.
+    pub reason: Option<&'static str>,
     /// Named measurements that quantify the problem.
     pub facts: Vec<(&'static str, f64)>,
 }
@@ -36,7 +38,7 @@ pub(super) const FACT_ACCEPTS_TCP: &str = "acceptsTcp";
 pub(super) const FACT_SHARED: &str = "isShared";
 
 pub(super) fn finding(code: &'static str, own: bool) -> Finding {
-    Finding { code, own, member: None, address: None, detail: None, facts: Vec::new() }
+    Finding { code, own, member: None, address: None, detail: None, reason: None, facts: Vec::new() }
 }
 
 impl Finding {
@@ -46,6 +48,10 @@ impl Finding {
         let lacks = self.facts.iter().any(|(name, value)| *name == "refused" && *value > 0.0);
         match self.code {
             "store-full" => (self.code, self.own, None, lacks),
+            "clock-off" => {
+                let is_ahead = self.facts.iter().any(|(name, value)| *name == "aheadMs" && *value > 0.0);
+                (self.code, self.own, self.member.clone(), is_ahead)
+            }
             "quota-reached" | "limit-reached" => (self.code, self.own, self.detail.clone(), false),
             _ => (self.code, self.own, self.member.clone(), self.detail.is_some()),
         }
@@ -87,6 +93,11 @@ impl Finding {
 
     pub(super) fn with_member(mut self, member: Option<impl ToString>) -> Finding {
         self.member = member.map(|name| name.to_string());
+        self
+    }
+
+    pub(super) fn with_reason_if(mut self, applies: bool, reason: &'static str) -> Finding {
+        self.reason = applies.then_some(reason);
         self
     }
 

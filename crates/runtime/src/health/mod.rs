@@ -197,6 +197,7 @@ pub(crate) fn check(shared: &Shared) -> Result<(Health, Observations), Error> {
     if is_last_member {
         findings.retain(|found| !matches!(found.code, "seed-silent" | "seed-unresolved" | "seed-loops"));
     }
-    let health = Health { live: signals.late <= DRIVER_STUCK_THRESHOLD, joined: signals.joined, findings };
+    let joined = signals.joined && !signals.has_slow_clock;
+    let health = Health { live: signals.late <= DRIVER_STUCK_THRESHOLD, joined, findings };
     Ok((health, Observations { signals, unjoinable }))
 }

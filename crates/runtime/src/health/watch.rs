@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hearsay_proto::gossip::{Gossip, Sign};
+use hearsay_proto::gossip::{Gossip, SeedMismatch, Sign};
 use tokio::task::JoinSet;
 
 use super::finding::Finding;
@@ -54,6 +54,7 @@ pub(crate) async fn watch(streams: StreamContext, listener: Arc<dyn Listener>) {
             let _ = shared.with(|gossip, now| gossip.record_unjoinable(now, address, sign));
         }
         let mut to_inquire = signals.silent_seeds;
+        to_inquire.extend(signals.awaited_seeds);
         // Each connection to a shared address may reach another backend, so these probes repeat.
         inquired.retain(|(_, address)| !signals.searched_seeds.contains(address));
         to_inquire.extend(&signals.searched_seeds);
@@ -89,6 +90,8 @@ pub(crate) async fn watch(streams: StreamContext, listener: Arc<dyn Listener>) {
                         .with(|gossip, now| gossip.record_unjoinable(now, address, Sign::Rejection));
                 }
                 let shared = &streams.shared;
+                let _ = shared
+                    .with(|gossip, now| gossip.record_seed_mismatch(now, address, mismatch_of(&diagnosis)));
                 shared.diagnostics.record_diagnosis(Instant::now(), address, diagnosis);
                 if shared.diagnostics.confirm_failures(now, address) {
                     let _ = shared.with(|gossip, now| gossip.report_no_stream(now, address));
@@ -136,6 +139,13 @@ fn overload_drop_count(shared: &Shared) -> u64 {
 fn sample_load(shared: &Shared) {
     shared.diagnostics.sample(overload_drop_count(shared));
     shared.diagnostics.sample_bandwidth(shared.counters.read().datagram_bytes_sent, shared.datagram_rate);
+}
+
+fn mismatch_of(diagnosis: &Diagnosis) -> Option<SeedMismatch> {
+    match diagnosis {
+        Diagnosis::Mismatch(Mismatch::Label) => Some(SeedMismatch::Label),
+        _ => rejects_keys(diagnosis).then_some(SeedMismatch::KeysOrLabel),
+    }
 }
 
 fn rejects_keys(diagnosis: &Diagnosis) -> bool {

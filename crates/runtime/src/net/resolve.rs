@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fmt, io, thread};
 
 use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, SockType, getaddrinfo};
+use hearsay_proto::config::SeedError;
 use hearsay_proto::gossip::Seed;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -160,8 +161,11 @@ pub(crate) async fn resolve_seeds(seeds: &[String], timeout: Duration, local: So
         let name = name.clone();
         tasks.spawn(async move {
             let addresses = match HostPort::parse(&name) {
-                Ok(target) => target.resolve(timeout).await.and_then(|found| filter_reachable(found, local)),
-                Err(must) => Err(format!("must be {must}")),
+                Ok(target) => {
+                    let found = target.resolve(timeout).await.map_err(SeedError::from);
+                    found.and_then(|found| filter_reachable(found, local))
+                }
+                Err(must) => Err(format!("must be {must}").into()),
             };
             (i, Seed { name, addresses })
         });
@@ -195,7 +199,7 @@ fn own_as_loopback(addresses: Vec<SocketAddr>, own: &[IpAddr], local: SocketAddr
     kept
 }
 
-fn filter_reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<SocketAddr>, String> {
+fn filter_reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<SocketAddr>, SeedError> {
     if addresses.is_empty() {
         return Ok(addresses);
     }
@@ -203,7 +207,7 @@ fn filter_reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result
     addresses.retain(|address| is_dual_stack || address.is_ipv4() == local.is_ipv4());
     if addresses.is_empty() {
         let family = if local.is_ipv4() { "IPv4" } else { "IPv6" };
-        return Err(format!("no {family} address, and the member is bound to {local}"));
+        return Err(format!("no {family} address, and the member is bound to {local}").into());
     }
     if local.ip().is_loopback() && !addresses.iter().all(|address| address.ip().is_loopback()) {
         let local_ips: Vec<IpAddr> =
@@ -212,9 +216,10 @@ fn filter_reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result
             address.ip().is_loopback() || local_ips.is_empty() || local_ips.contains(&address.ip())
         });
         if addresses.is_empty() {
-            return Err(format!(
+            let text = format!(
                 "on another machine, and the member is bound to {local}, which is reachable only from this machine: set `bind`, for example to 0.0.0.0:7946"
-            ));
+            );
+            return Err(SeedError { text, is_beyond_loopback: true });
         }
         if !LOOPBACK_REACHES_INTERFACES {
             return Ok(over_loopback(addresses, local));
@@ -264,8 +269,9 @@ mod tests {
         let ok = |i: usize| found[i].addresses.clone();
         assert_eq!(ok(0), Ok(vec!["127.0.0.1:7".parse().unwrap()]));
         assert_eq!(ok(1), Ok(vec!["127.0.0.2:8".parse().unwrap()]));
-        assert!(ok(2).unwrap_err().contains("host:port"));
-        assert!(ok(3).unwrap_err().contains("no IPv4 address"));
+        assert!(ok(2).unwrap_err().text.contains("host:port"));
+        let error = ok(3).unwrap_err();
+        assert!(error.text.contains("no IPv4 address") && !error.is_beyond_loopback);
     }
 
     #[cfg(target_os = "linux")]
@@ -284,7 +290,8 @@ mod tests {
     #[test]
     fn a_loopback_address_reaches_this_machine_only() {
         let remote: SocketAddr = "192.0.2.1:7".parse().unwrap();
-        assert!(filter_reachable(vec![remote], local()).unwrap_err().contains("set `bind`"));
+        let error = filter_reachable(vec![remote], local()).unwrap_err();
+        assert!(error.text.contains("set `bind`") && error.is_beyond_loopback);
         assert_eq!(filter_reachable(vec![remote], "0.0.0.0:9".parse().unwrap()), Ok(vec![remote]));
         let own_addresses =
             interfaces::all().into_iter().map(|(_, interface)| SocketAddr::new(interface.ip, 7));

@@ -91,7 +91,7 @@ async fn start_on_runtime(
     let advertise = if text.is_empty() { Ok(Advertise::Any) } else { Advertise::parse(&text) };
     let advertise = advertise.map_err(|must| Error::Option { path: "advertise", must })?;
     let fixed = match &advertise {
-        Advertise::Fixed(target) => Some(address_of(target, &text).await?),
+        Advertise::Fixed(target) => Some(address_of(target, &text, "advertise").await?),
         _ => None,
     };
     let port = resolve_option(&at, "bind").await?;
@@ -245,15 +245,19 @@ fn restore(
 /// Resolves the `host:port` in `text`. `path` names the option in errors.
 async fn resolve_option(text: &str, path: &'static str) -> Result<SocketAddr, Error> {
     let target = HostPort::parse(text).map_err(|must| Error::Option { path, must })?;
-    address_of(&target, text).await
+    address_of(&target, text, path).await
 }
 
-async fn address_of(target: &HostPort, text: &str) -> Result<SocketAddr, Error> {
+async fn address_of(target: &HostPort, text: &str, option: &'static str) -> Result<SocketAddr, Error> {
     let found = target.resolve(RESOLVE_TIMEOUT).await;
-    let found = found.map_err(|reason| Error::Resolve { name: text.to_owned(), reason })?;
+    let found = found.map_err(|reason| Error::Resolve { option, name: text.to_owned(), reason })?;
     // Prefer IPv4, which most hosts and clusters use.
     let first = found.iter().find(|address| address.is_ipv4()).or(found.first());
-    first.copied().ok_or_else(|| Error::Resolve { name: text.to_owned(), reason: "no address".to_owned() })
+    first.copied().ok_or_else(|| Error::Resolve {
+        option,
+        name: text.to_owned(),
+        reason: "no address".to_owned(),
+    })
 }
 
 fn wall_nanos() -> u64 {

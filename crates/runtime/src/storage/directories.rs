@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::files::{Directory, Files, IN_USE};
+use super::files::{Directory, Files};
 use super::{DiskStore, FILE, Failure};
 use crate::error::Error;
 
@@ -23,7 +23,7 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// The numbered directories of a storage path. Number 1 is the path itself.
 pub(super) trait Directories {
     fn path(&self, number: u32) -> PathBuf;
-    /// Creates the directory if necessary, and locks it. Fails with [`IN_USE`] if another member holds the
+    /// Creates the directory if necessary, and locks it. Fails with [`Failure::InUse`] if another member holds the
     /// lock.
     fn lock(&self, number: u32) -> Result<Box<dyn Files>, Failure>;
     /// Numbers of the directories that contain a store, in ascending order.
@@ -91,12 +91,12 @@ pub(super) fn open_in(
         let files = match directories.lock(number) {
             Ok(files) => files,
             // A running member uses this directory, and replicates its state through the cluster.
-            Err(failure) if failure.0 == IN_USE => continue,
+            Err(Failure::InUse) => continue,
             Err(failure) => return Err(failure.at(&path)),
         };
         let mut other = match DiskStore::open(path.join(FILE), label, files) {
             Ok(other) => other,
-            Err(Error::Storage { cause, .. }) if cause.starts_with(super::log::OTHER_CLUSTER) => continue,
+            Err(Error::Storage { cause: Failure::OtherCluster { .. }, .. }) => continue,
             Err(error) => return Err(error),
         };
         store.take_over(&mut other, tombstone_lifetime)?;
@@ -112,7 +112,7 @@ fn lock_first_free(directories: &dyn Directories, is_shared: bool) -> Result<(u3
     loop {
         match directories.lock(number) {
             Ok(files) => return Ok((number, files)),
-            Err(failure) if failure.0 != IN_USE => return Err(failure.at(&directories.path(number))),
+            Err(failure) if failure != Failure::InUse => return Err(failure.at(&directories.path(number))),
             Err(_) if is_shared && number < DIRECTORIES_MAX => number += 1,
             Err(_) if !is_shared && Instant::now() < end => std::thread::sleep(LOCK_RETRY_INTERVAL),
             Err(failure) => return Err(failure.at(&directories.path(number))),

@@ -163,9 +163,6 @@ fn file_id(file: &File) -> io::Result<[u32; 3]> {
     Ok([found.dwVolumeSerialNumber, found.nFileIndexHigh, found.nFileIndexLow])
 }
 
-/// The failure text for a directory that another member has locked.
-pub(super) const IN_USE: &str = "is in use by another member or process";
-
 /// A directory that stays locked until this is dropped or the process exits.
 pub(super) struct Directory {
     path: PathBuf,
@@ -175,7 +172,8 @@ pub(super) struct Directory {
 impl Directory {
     /// Creates the directory if necessary, and locks it.
     pub(super) fn lock(path: &Path) -> Result<Directory, Failure> {
-        create_private_directory(path).map_err(|error| Failure(format!("cannot be created: {error}")))?;
+        create_private_directory(path)
+            .map_err(|error| Failure::Other(format!("cannot be created: {error}")))?;
         // Make newly created directories durable. Errors are ignored, because an unreadable ancestor cannot
         // be synced.
         if cfg!(unix) {
@@ -186,8 +184,8 @@ impl Directory {
         let lock = private_file().create(true).truncate(false).write(true).open(path.join(LOCK))?;
         match lock.try_lock() {
             Ok(()) => Ok(Directory { path: path.to_path_buf(), lock }),
-            Err(TryLockError::WouldBlock) => Err(Failure::new(IN_USE)),
-            Err(TryLockError::Error(error)) => Err(Failure(format!("cannot be locked: {error}"))),
+            Err(TryLockError::WouldBlock) => Err(Failure::InUse),
+            Err(TryLockError::Error(error)) => Err(Failure::Other(format!("cannot be locked: {error}"))),
         }
     }
 

@@ -35,8 +35,6 @@ const COMMIT_MARK_OFFSETS: [u64; 2] = [4_096, 8_192];
 pub(super) const FIRST_BATCH_AT: u64 = 12_288;
 /// Size of the length and checksum fields that precede each batch.
 const BATCH_HEADER_BYTES: usize = 12;
-/// Prefix of the failure text for another cluster's store.
-pub(super) const OTHER_CLUSTER: &str = "belongs to cluster";
 /// Size of the read buffer.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -117,13 +115,13 @@ impl Log {
         let format = u64_at(&start, 8) as u32;
         if !(PREVIOUS_FORMAT..=FORMAT).contains(&format) {
             let text = format!("was written by another version (format {format}, this one has {FORMAT})");
-            return Err(Failure(text));
+            return Err(Failure::Other(text));
         }
         let header_checksum = chain_checksum(0, &start[..FILE_HEADER_BYTES]);
         let found = label_in(&start);
         if found != label.as_bytes() {
             let found = String::from_utf8_lossy(found);
-            return Err(Failure(format!("{OTHER_CLUSTER} '{found}', not '{label}'")));
+            return Err(Failure::OtherCluster { found: found.to_string(), expected: label.to_owned() });
         }
         let marks = COMMIT_MARK_OFFSETS.map(|at| {
             let mark = u64_at(&start, at as usize);

@@ -33,10 +33,10 @@ impl DiskStore {
         let body = rows::body(&translate(others));
         let replaced = self
             .replace_file(format, &index, &|row| row.is_entry(), &|next| Ok(next.append_unsynced(&body)?));
-        replaced.map_err(|Failure(cause)| {
+        replaced.map_err(|cause| {
             drop(self.files.remove(COMPACTION_FILE));
             let megabytes = bytes.div_ceil(1_000_000);
-            Failure(format!(
+            Failure::Other(format!(
                 "{cause}. Converting it to format {format} needs about {megabytes} MB of free disk space. The file is unchanged"
             ))
         })

@@ -32,6 +32,7 @@ use std::path::{Path, PathBuf};
 use hearsay_proto::saved_rows::{Own, Write};
 
 use crate::error::Error;
+pub(crate) use crate::error::StorageFailure as Failure;
 use discarded::DiscardFiles;
 use files::Files;
 use log::{FORMAT, Log};
@@ -57,27 +58,23 @@ const COMPACTION_SLACK_BYTES: u64 = 1 << 20;
 /// A callback that appends further rows to a compacted file before that file replaces the old one.
 type Append<'a> = &'a dyn Fn(&mut Log) -> Result<(), Failure>;
 
-/// Why the file cannot be used. The text completes a sentence that starts with its path.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Failure(String);
-
 impl Failure {
     fn new(text: impl Into<String>) -> Failure {
-        Failure(text.into())
+        Failure::Other(text.into())
     }
 
     fn damaged(what: impl std::fmt::Display) -> Failure {
-        Failure(format!("is damaged, or not a hearsay store: {what}"))
+        Failure::Other(format!("is damaged, or not a hearsay store: {what}"))
     }
 
     pub(crate) fn at(self, path: &Path) -> Error {
-        Error::Storage { path: path.to_path_buf(), cause: self.0 }
+        Error::Storage { path: path.to_path_buf(), cause: self }
     }
 }
 
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Failure {
-        Failure(format!("cannot be read or written: {error}"))
+        Failure::Other(format!("cannot be read or written: {error}"))
     }
 }
 
@@ -392,7 +389,7 @@ fn index_row(indexer: &mut Indexer, at: u64, body: &[u8]) -> Result<(), Failure>
         indexer.index_row(at, row)
     });
     indexed.ok_or_else(|| match unknown_tag {
-        Some(tag) => Failure(format!("was written by another version (row kind {tag} is unknown)")),
+        Some(tag) => Failure::Other(format!("was written by another version (row kind {tag} is unknown)")),
         None => damaged_row(at),
     })
 }

@@ -145,7 +145,7 @@ impl DiskStore {
         }
         let [state, free] =
             [self.reserve.compacted_size_max(end) + batch, free].map(|bytes| bytes as f64 / 1e6);
-        Err(Failure(format!(
+        Err(Failure::Other(format!(
             "is on a full disk: {free:.1} MB are free, and compaction needs room for a copy of the state ({state:.1} MB). \
              Delete keys or add disk space"
         )))

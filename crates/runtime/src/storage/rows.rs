@@ -1,5 +1,5 @@
-//! Encodes and decodes rows. The body of a batch is a sequence of rows. `docs/protocol/storage.md` has the key
-//! and the value of each kind.
+//! Encodes and decodes rows. The body of a batch is a sequence of rows.
+//! `docs/protocol/wire-format.md#storage` has the key and the value of each kind.
 //!
 //! ```text
 //! row   tag u8 | key length u16 | value length u32 | key | value

@@ -80,7 +80,7 @@ pub(crate) fn choose(
         let have: Vec<String> =
             interfaces::all().into_iter().map(|(name, i)| format!("{name} {}", i.ip)).collect();
         let reason = format!("it matches no network interface; available: {}", have.join(", "));
-        return Err(Error::Resolve { name: text.to_owned(), reason });
+        return Err(Error::Resolve { option: "advertise", name: text.to_owned(), reason });
     }
     Ok(Some(found))
 }

@@ -160,6 +160,8 @@ impl World {
         if self.network.draw_lost(&mut self.net_rng, from, target) {
             return;
         }
+        let Some(receiving) = self.network.enter_downlink(self.now, target, wire_bytes) else { return };
+        let queueing = queueing + receiving;
         let copies =
             1 + u32::from(self.network.duplicate > 0.0 && self.net_rng.chance(self.network.duplicate));
         let source = self.address(from);

@@ -1,6 +1,6 @@
 //! Checks in every simulation that no running member counts as exited at another one (`L14`). The exceptions
-//! are those of `docs/protocol/exit-evidence.md`: an operator gave the member up, it was unreachable for
-//! `locks.presumeDeadAfterMs`, or it has lost its address and counts as exited for revival only.
+//! are those of `docs/protocol/forming.md#exit-evidence`: an operator gave the member up, it was unreachable
+//! for `locks.presumeDeadAfterMs`, or it has lost its address and counts as exited for revival only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

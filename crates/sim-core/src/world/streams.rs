@@ -101,8 +101,9 @@ impl World {
         let delay = self.frame_delay(host, peer, plain.len());
         let rate = self.network.stream_rate(host);
         let transfer = Duration::from_secs_f64(plain.len() as f64 / rate);
+        let received_at = self.network.frame_passes_downlink_at(self.now, peer, plain.len());
         let own = &mut self.conns[conn].ends[usize::from(!forward)];
-        let free = own.free_at.max(self.now) + transfer;
+        let free = received_at.max(own.free_at.max(self.now) + transfer);
         own.free_at = free;
         let arrives = (free + delay).max(Mono(own.arrives_at.0 + 1));
         own.arrives_at = arrives;
@@ -200,6 +201,13 @@ impl World {
             self.close_stream(host, stream);
         }
         gone
+    }
+
+    /// Breaks the streams for state of a host, and adds it to [`Network::without_streams`](crate::Network).
+    pub fn block_state_streams(&mut self, host: usize) {
+        self.network.without_streams.insert(host);
+        let broken = self.close_streams_of(host);
+        self.report_broken(host, broken);
     }
 
     /// Lets the process of a host know, after a while, that these streams are broken.

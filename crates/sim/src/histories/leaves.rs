@@ -175,7 +175,7 @@ impl History {
 /// Sums up the writes that leaves count as unconfirmed from now on.
 pub fn unconfirmed(world: &mut World) -> Rc<RefCell<usize>> {
     world.collect_events(0, |sum, _, _, event| {
-        if let Event::WritesUnconfirmed { writes } = event {
+        if let Event::WritesUnconfirmed { writes, .. } = event {
             *sum += *writes as usize;
         }
     })

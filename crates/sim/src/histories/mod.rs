@@ -10,6 +10,7 @@ pub mod meetings;
 pub mod merges;
 pub mod messages;
 mod operator;
+pub mod progress;
 mod remedy;
 mod rules;
 pub mod starts;

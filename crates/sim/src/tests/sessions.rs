@@ -78,7 +78,7 @@ fn a_member_that_leaves_while_partitioned_counts_its_unconfirmed_sessions() {
     world.run(MINUTE);
     set(&mut world, 2, "lost", TTL_MS);
     let counted = world.collect_events(0, |counted, _, _, event| {
-        if let Event::WritesUnconfirmed { writes } = event {
+        if let Event::WritesUnconfirmed { writes, .. } = event {
             *counted += writes;
         }
     });

@@ -23,6 +23,10 @@ pub struct EarlierVoter {
     label: String,
     /// It had no storage directory, so locks wait only for evidence of its exit.
     pub is_diskless: bool,
+    /// This member's storage directory is a copy of the voter's.
+    is_copied: bool,
+    /// Its name now belongs to a later process.
+    pub has_namesake: bool,
 }
 
 impl EarlierVotersWait {
@@ -33,7 +37,11 @@ impl EarlierVotersWait {
             let labels = Vec::from_iter(labels.map(|voter| voter.label.as_str())).join(", ");
             (!labels.is_empty()).then(|| format!("after a restart, locks wait for {awaited}: {labels}"))
         };
+        let is_copy = voters.iter().any(|voter| voter.is_copied);
         let causes = [
+            is_copy.then(|| {
+                "this member's storage directory is a copy, and only the original counts".to_owned()
+            }),
             list(false, "the storage directories of the last voters"),
             list(true, "earlier voters without storage, which may be running behind a partition"),
             self.missing_members.clone(),
@@ -52,7 +60,7 @@ impl EarlierVotersWait {
         }
         let names = self.voters.iter().filter_map(|voter| voter.name.as_deref());
         let mut commands =
-            Vec::from_iter(names.map(|name| format!("hearsay force-leave {}", quote_for_shell(name))));
+            Vec::from_iter(names.map(|name| format!("hearsay force-leave --yes {}", quote_for_shell(name))));
         commands.dedup();
         let needs_directory = self.voters.iter().any(|voter| !voter.is_diskless);
         let copies = if needs_directory { " (a copy of a directory does not count)" } else { "" };
@@ -102,18 +110,30 @@ impl Gossip {
 
     fn describe_earlier_voter(&self, id: MemberId) -> EarlierVoter {
         let is_diskless = self.locking.locks.is_diskless(id);
+        let is_copied = self.locking.copied_voters.contains(&id);
         let Some(record) = self.forming.record_of(id) else {
-            let label = "one that this member has no record of".to_owned();
-            return EarlierVoter { name: None, label, is_diskless };
+            let label = if is_copied {
+                "the process that used the original"
+            } else {
+                "one that this member has no record of"
+            };
+            return EarlierVoter {
+                name: None,
+                label: label.to_owned(),
+                is_diskless,
+                is_copied,
+                has_namesake: false,
+            };
         };
-        let label = if !self.has_namesake(id, &record.name) {
+        let has_namesake = self.has_namesake(id, &record.name);
+        let label = if !has_namesake {
             record.name.to_string()
         } else if record.address.ip().is_unspecified() {
             format!("{} (an earlier process)", record.name)
         } else {
             format!("{} (an earlier process at {})", record.name, record.address)
         };
-        EarlierVoter { name: Some(record.name), label, is_diskless }
+        EarlierVoter { name: Some(record.name), label, is_diskless, is_copied, has_namesake }
     }
 }
 

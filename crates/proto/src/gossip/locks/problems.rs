@@ -7,6 +7,7 @@ use hearsay_locks::VoterState;
 use hearsay_locks::types::Presence;
 
 use crate::gossip::Gossip;
+use crate::health::SeedMismatch;
 use crate::shared::member::MemberId;
 use crate::shared::wire::ProcessRecord;
 use crate::time::Now;
@@ -116,7 +117,7 @@ impl Gossip {
         }
         let unseen = self.with_view(|view| self.forming.unknown_seeds(view));
         if !unseen.is_empty() {
-            text += &format!("; not seen yet: {}", unseen.join(", "));
+            text += &format!("; not seen yet: {}", self.list_seeds(&unseen));
         }
         text
     }
@@ -148,7 +149,7 @@ impl Gossip {
         if self.forming.has_seen_majority() || unseen.is_empty() {
             return None;
         }
-        let (all, unseen) = (here + unseen.len(), unseen.join(", "));
+        let (all, unseen) = (here + unseen.len(), self.list_seeds(&unseen));
         if self.forming.was_last_voter() {
             return Some(format!(
                 "the cluster was scaled down to this member, but its other seeds may have started a new \
@@ -173,14 +174,33 @@ impl Gossip {
         {
             return None;
         }
-        let label = |seed: &String| match seed.parse().ok().and_then(|at| self.roster.name_at(at)) {
-            Some(name) => format!("{seed} ({name})"),
-            None => seed.clone(),
+        let foreign = missing.iter().filter(|seed| self.describe_foreign_seed(seed).is_some()).count();
+        let remedy = match foreign {
+            0 => "start them, or remove them from seeds",
+            _ if foreign == missing.len() => "remove them from seeds, or correct these options",
+            _ => "remove those of another cluster from seeds, and start or remove the others",
         };
-        let missing = Vec::from_iter(missing.iter().map(label)).join(", ");
-        Some(format!(
-            "before the first lock, every seed must be a member; missing: {missing}; start them, or remove them from seeds"
-        ))
+        let missing = self.list_seeds(&missing);
+        Some(format!("before the first lock, every seed must be a member; missing: {missing}; {remedy}"))
+    }
+
+    /// Lists seeds that are not members, each with what is known about its process.
+    fn list_seeds(&self, seeds: &[String]) -> String {
+        let label = |seed: &String| {
+            let name = || Some(self.roster.name_at(seed.parse().ok()?)?.to_string());
+            let detail = self.describe_foreign_seed(seed).map(str::to_owned).or_else(name);
+            detail.map_or_else(|| seed.clone(), |detail| format!("{seed} ({detail})"))
+        };
+        Vec::from_iter(seeds.iter().map(label)).join(", ")
+    }
+
+    fn describe_foreign_seed(&self, seed: &str) -> Option<&'static str> {
+        Some(match self.health.foreign_seeds.mismatch_at(&seed.parse().ok()?)? {
+            SeedMismatch::Label => "runs with another `cluster` label",
+            SeedMismatch::KeysOrLabel => {
+                "rejects this member: it has other `keys` or another `cluster` label"
+            }
+        })
     }
 
     fn describe_dissenters(&self) -> Option<String> {

@@ -127,7 +127,7 @@ fn a_rolling_update_keeps_a_minority_warning_and_a_scaled_down_cluster_quiet() {
 #[test]
 fn a_failed_lookup_is_a_fault_only_while_the_seed_is_live() {
     let (mut world, mut seeds) = (scaled_down_cluster(), seeds());
-    seeds[2].addresses = Err("temporary failure".to_owned());
+    seeds[2].addresses = Err("temporary failure".into());
     world.command(0, |g, now| g.refresh_seeds(now, seeds));
     assert!(!is_quiet(&world, 0));
     leave(&mut world, 2);

@@ -35,7 +35,7 @@ fn members(count: usize, seed: u64) -> World {
 }
 
 impl World {
-    fn confirmed(&self, n: usize, number: u64) -> Option<(u64, u64)> {
+    pub(super) fn confirmed(&self, n: usize, number: u64) -> Option<(u64, u64)> {
         self.hosts[n].events.iter().find_map(|event| match event {
             Event::Confirmed { waiter, count, of, .. } if *waiter == number => Some((*count, *of)),
             _ => None,
@@ -324,6 +324,37 @@ fn a_leaving_peer_declines_a_handover_right_after_a_change_of_tags() {
     });
     net.run(secs(3));
     assert!(net.hosts[2].events.iter().any(|event| matches!(event, Event::WritesUnconfirmed { .. })));
+}
+
+#[test]
+fn a_partitioned_member_counts_only_its_own_lasting_writes_as_unconfirmed() {
+    let announcement = [crate::shared::entry::NAMESPACED, b"hearsay/leaders\0task"].concat();
+    // In the second case, the partition has another member, which falls silent just before the leave.
+    for (side, has_written) in [(&[2][..], false), (&[2], true), (&[1, 2], false), (&[1, 2], true)] {
+        let mut net = World::joined(3);
+        net.command(0, |g, now| g.set(now, b"foreign", b"v".as_slice().into(), None)).unwrap();
+        net.command(2, |g, now| g.set(now, b"old", b"v".as_slice().into(), None)).unwrap();
+        net.run(secs(15));
+        net.isolate(if side.len() == 1 { 2 } else { 0 });
+        net.run(secs(30));
+        net.isolate(2);
+        net.command(2, |g, now| {
+            g.set_ephemeral(now, b"presence", b"v".as_slice().into()).unwrap();
+            g.set_ephemeral(now, &announcement, b"v".as_slice().into()).unwrap();
+            g.delete(now, &announcement).unwrap();
+            if has_written {
+                g.set(now, b"new", b"v".as_slice().into(), None).unwrap();
+                g.delete(now, b"old").unwrap();
+            }
+            g.leave(now, secs(1));
+        });
+        net.run(secs(3));
+        let reported = net.hosts[2].events.iter().find_map(|event| match event {
+            Event::WritesUnconfirmed { writes, is_isolated } => Some((*writes, *is_isolated)),
+            _ => None,
+        });
+        assert_eq!(reported, has_written.then_some((2, side.len() == 1)), "{side:?}");
+    }
 }
 
 #[test]

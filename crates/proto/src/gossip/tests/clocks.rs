@@ -1,6 +1,8 @@
 //! Tests members whose clocks differ, were corrected, or were paused.
 
 use super::*;
+use crate::replication::acks::Target;
+use crate::shared::wire::PolledKey;
 use crate::state::store::RefusedEntry;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -149,4 +151,99 @@ fn member_rejects_a_premature_expiry_as_soon_as_it_learns_that_its_clock_is_ahea
         g.store.merge(now, &Arc::new(expiry))
     });
     assert_eq!(merged, MergedEntry::Refused(RefusedEntry::Ahead));
+}
+
+/// Three members whose clocks agree, and can be set back by up to an hour.
+fn agreeing_members() -> World {
+    let mut world = World::new();
+    for name in ["a", "b", "c"] {
+        let host = world.add(name, HOUR_MS);
+        if host > 0 {
+            world.join(host, 0);
+        }
+    }
+    world.run(secs(15));
+    world
+}
+
+fn set_and_spread(world: &mut World, host: usize, key: &str) -> u64 {
+    world.command(host, |g, now| {
+        g.set(now, key.as_bytes(), value("new"), None).unwrap();
+        g.spread(now, key.as_bytes(), None, u32::MAX as usize, secs(18)).unwrap()
+    })
+}
+
+fn have_slow_clocks(world: &World) -> [bool; 3] {
+    [0, 1, 2].map(|host| world.hosts[host].gossip.health_signals(world.now_of(host)).has_slow_clock)
+}
+
+#[test]
+fn write_of_a_slow_clock_is_confirmed_only_if_no_earlier_write_outranks_it() {
+    // At 15 s, the slow member accepts the earlier write while it waits.
+    for behind_ms in [15_000, 60_000] {
+        let mut world = agreeing_members();
+        world.hosts[2].ahead_ms -= behind_ms;
+        world.run(secs(15));
+        for key in ["once", "twice"] {
+            world.command(0, |g, now| g.set(now, key.as_bytes(), value("old"), None)).unwrap();
+        }
+        world.run(secs(2));
+        let waiters = ["once", "twice", "twice", "own", "own"].map(|key| set_and_spread(&mut world, 2, key));
+        world.run(secs(19));
+        let counts = waiters.map(|waiter| world.confirmed(2, waiter).unwrap().0);
+        assert_eq!(counts, [0, 0, 0, 2, 2], "{behind_ms} ms behind");
+    }
+}
+
+#[test]
+fn fast_clock_of_one_member_does_not_fail_the_overwritten_writes_of_the_others() {
+    let mut world = agreeing_members();
+    world.hosts[2].ahead_ms += 60_000;
+    world.run(secs(15));
+    let version = world.command(0, |g, now| g.set(now, b"k", value("1"), None)).unwrap().version;
+    world.run(secs(1));
+    world.command(1, |g, now| g.set(now, b"k", value("2"), None)).unwrap();
+    world.run(secs(1));
+    // The poll names only the overwritten version, as for a key that changes faster than it replicates.
+    let hasher = world.hosts[0].gossip.hasher();
+    let hash = hasher.version(hasher.key_hash(b"k"), b"k", version);
+    let asked = PolledKey { key_hash: hash.key_hash, version, tag: hash.rumor().tag };
+    let target = Target { key: value("unknown"), asked, lock: None };
+    let waiter = world.command(0, |g, now| g.acks.wait(now, target, 2, secs(2), secs(5), &g.roster).unwrap());
+    for host in [1, 2] {
+        world.inject(host, world.id(0), address(0), &[Message::PollKeys(vec![asked])]);
+    }
+    world.run(secs(6));
+    assert_eq!(world.confirmed(0, waiter), Some((2, 2)));
+}
+
+#[test]
+fn member_whose_clock_jumps_back_gets_no_traffic_and_does_not_blame_its_timestamps() {
+    let mut world = agreeing_members();
+    world.command(2, |g, now| g.set(now, b"k", value("1"), None)).unwrap();
+    world.hosts[2].ahead_ms -= 60_000;
+    for _ in 0..15 {
+        assert_eq!(world.hosts[2].gossip.stamps_ahead(world.now_of(2)), Duration::ZERO);
+        world.run(secs(1));
+    }
+    assert_eq!(have_slow_clocks(&world), [false, false, true]);
+    world.hosts[2].ahead_ms = HOUR_MS;
+    world.run(secs(15));
+    assert_eq!(have_slow_clocks(&world), [false; 3]);
+}
+
+#[test]
+fn member_keeps_its_traffic_if_the_other_clocks_jump_ahead_unless_it_was_absent() {
+    // A frozen virtual machine sees the same jump of all other clocks.
+    for was_absent in [false, true] {
+        let mut world = agreeing_members();
+        if was_absent {
+            world.isolate(2);
+            world.run(secs(12));
+            world.cut.clear();
+        }
+        world.hosts[..2].iter_mut().for_each(|host| host.ahead_ms += 600_000);
+        world.run(secs(40));
+        assert_eq!(have_slow_clocks(&world), [false, false, was_absent]);
+    }
 }

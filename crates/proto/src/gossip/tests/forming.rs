@@ -618,7 +618,7 @@ fn each_earlier_voter_that_an_error_names_must_be_given_up() {
     world.boot(&[0], &[0]);
     assert!(!world.locks(0, secs(15)));
     let why = world.hosts[0].gossip.describe_missing_quorum().unwrap();
-    assert!(why.ends_with("`hearsay force-leave m1; hearsay force-leave m2`"), "{why}");
+    assert!(why.ends_with("`hearsay force-leave --yes m1; hearsay force-leave --yes m2`"), "{why}");
     world.command(0, |g, now| g.force_leave(now, "m1")).unwrap();
     assert!(!world.locks(0, secs(15)));
     world.command(0, |g, now| g.force_leave(now, "m2")).unwrap();
@@ -719,7 +719,7 @@ fn the_error_tells_an_earlier_voter_from_its_namesake_and_names_a_command_that_w
         world.hosts[0].gossip.describe_missing_quorum().unwrap(),
         "after a restart, locks wait for the storage directories of the last voters: m2 (an earlier process at \
          10.0.0.3:7946); start or reconnect them first (a copy of a directory does not count); if you have confirmed \
-         that they have stopped permanently, run `hearsay force-leave m2`"
+         that they have stopped permanently, run `hearsay force-leave --yes m2`"
     );
     world.command(0, |g, now| g.force_leave(now, "m2")).unwrap();
     assert!(world.locks(0, secs(15)));
@@ -917,7 +917,7 @@ fn claims_wait_for_dns_while_the_directory_remembers_other_hosts() {
     world.run(secs(60));
     assert!(world.hosts[0].gossip.is_ready() && !may_claim(&mut world, 0));
     let unresolved = world.hosts[0].gossip.health_signals(world.now_of(0)).unresolved_seeds;
-    assert!(unresolved[0].1.ends_with("claims wait for an address"), "{unresolved:?}");
+    assert!(unresolved[0].1.text.ends_with("claims wait for an address"), "{unresolved:?}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Measures the round trip to each peer, for the timers of the other components
-//! (`docs/protocol/timers.md`).
+//! (`docs/protocol/README.md#timers`).
 //!
 //! Heartbeats and probes supply the samples. Additional pings are sent only after a sample suggests that a
 //! peer is far, so a LAN carries no extra traffic.

@@ -13,6 +13,7 @@ use crate::rng::Rng;
 use crate::shared::config::Seed;
 use crate::shared::member::{Member, MemberId};
 use crate::shared::roster::Roster;
+use crate::shared::seeds::SeedFailure;
 use crate::shared::wire::{Cluster, Message};
 use crate::tables::{make_room, remove_and_shrink};
 use crate::time::{Mono, Now};
@@ -182,7 +183,7 @@ impl Join {
         }
     }
 
-    fn emit_seed_failures(&mut self, failures: Vec<(String, String)>) {
+    fn emit_seed_failures(&mut self, failures: Vec<SeedFailure>) {
         self.actions.extend(failures.into_iter().map(|(seed, error)| JoinAction::SeedFailed { seed, error }));
     }
 

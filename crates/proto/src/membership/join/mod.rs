@@ -24,12 +24,12 @@ use std::time::Duration;
 
 use crate::rng::Rng;
 use crate::shared::budget::DATAGRAM_OVERHEAD;
-use crate::shared::config::{Config, RepairRule};
+use crate::shared::config::{Config, RepairRule, SeedError};
 use crate::shared::member::{Claim, Generation, Member, MemberId};
 use crate::shared::metrics::JoinMetrics;
 use crate::shared::record::Tree;
 use crate::shared::roster::Roster;
-use crate::shared::seeds::Seeds;
+use crate::shared::seeds::{SeedFailure, Seeds};
 use crate::shared::wire::{Cluster, HEADER_BYTES, Message, Page, message_bytes};
 use crate::time::{Mono, Now};
 
@@ -108,7 +108,7 @@ pub enum JoinAction {
     SeedFailed {
         /// The seed as the user configured it.
         seed: String,
-        error: String,
+        error: SeedError,
     },
     /// The member list or the entries were downloaded completely.
     PullDone { tree: Tree },
@@ -394,7 +394,7 @@ impl Join {
     }
 
     /// Seeds that failed to resolve, each with its error.
-    pub fn unresolved_seeds(&self) -> Vec<(String, String)> {
+    pub fn unresolved_seeds(&self) -> Vec<SeedFailure> {
         self.seeds.unresolved()
     }
 

@@ -12,10 +12,12 @@ use std::time::Duration;
 
 pub use ledger::Ledger;
 pub use own_writes::OwnWrites;
-pub use pulls::{PullContext, Pulls};
+pub use pulls::{LIVE_WRITER_TIMEOUT, PullContext, Pulls};
 
 /// How long grants list a write. A member that lacks it for longer was absent, and must catch up first (`S15`).
 const RETENTION: Duration = Duration::from_secs(15);
+/// A pull that lacks rows fails after this time without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Expired rows are freed this much later, so that one timer frees many.
 const TRIM_DELAY: Duration = Duration::from_secs(1);
 /// Maximum rows that accompany a release or a grant.

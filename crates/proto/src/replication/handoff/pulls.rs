@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{DATAGRAM_ROWS_MAX, RETENTION, TRIM_DELAY};
+use super::{DATAGRAM_ROWS_MAX, RETENTION, STALL_TIMEOUT, TRIM_DELAY};
 use crate::rng::Rng;
 use crate::shared::entry::Version;
 use crate::shared::member::{Liveness, MemberId};
@@ -12,8 +12,13 @@ use crate::shared::wire::{KeyVersion, LogId, LogScope, Message, Required, WANTED
 use crate::tables::Timed;
 use crate::time::Mono;
 
-/// A pull fails after this time without progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A pull that lacks only versions of live writers fails after this time without progress. Their rows expire, so
+/// only the pull remembers them.
+pub const LIVE_WRITER_TIMEOUT: Duration = Duration::from_secs(600);
+/// The least retry interval after [`STALL_TIMEOUT`].
+const STALLED_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an oversized version is requested, only to learn whether it has expired or been replaced.
+const OVERSIZED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The writes of a dead member are given up after this time without progress.
 const DEAD_WRITER_TIMEOUT: Duration = Duration::from_millis(250);
 /// The same for a member that has left or was replaced. It has handed its writes to a peer, unless it crashed.
@@ -53,6 +58,8 @@ struct Pull {
     listed: u64,
     /// The listed versions that this member lacks, and their writers, by key hash.
     missing: BTreeMap<u64, (Version, MemberId)>,
+    /// A missing version whose value exceeds this member's `limits.valueBytesMax`.
+    oversized: Option<KeyVersion>,
     /// The members' own logs to which the rows refer, and the needed position in each.
     awaited: BTreeMap<MemberId, u64>,
     /// How many of the requested versions have yet to arrive.
@@ -97,7 +104,22 @@ impl Pull {
     }
 
     fn retry_interval(&self, cx: &PullContext<'_>) -> Duration {
-        cx.response_wait * (1 << self.tries.min(DOUBLINGS_MAX))
+        let least = if self.is_oversized() && self.listed >= self.until {
+            OVERSIZED_RETRY_INTERVAL
+        } else if self.has_waited(cx, STALL_TIMEOUT) {
+            STALLED_RETRY_INTERVAL
+        } else {
+            Duration::ZERO
+        };
+        least.max(cx.response_wait * (1 << self.tries.min(DOUBLINGS_MAX)))
+    }
+
+    fn is_oversized(&self) -> bool {
+        self.oversized.is_some_and(|write| self.missing_version(write.key_hash) == Some(write.version))
+    }
+
+    fn missing_version(&self, key_hash: u64) -> Option<Version> {
+        self.missing.get(&key_hash).map(|(version, _)| *version)
     }
 
     /// Requests further rows from the log's owner, or else from the coordinator's copy.
@@ -129,7 +151,8 @@ impl Pull {
                 sources.extend(cx.roster.pick_alive(cx.rng, 1, &[writer]));
                 sources.extend(cx.coordinator.into_iter().chain([log.owner]));
             }
-            let want = Message::WritesWant { is_stalled: self.tries >= DOUBLINGS_MAX, versions };
+            let is_stalled = self.tries >= DOUBLINGS_MAX && !self.is_oversized();
+            let want = Message::WritesWant { is_stalled, versions };
             cx.outbox.extend(sources.into_iter().map(|to| (to, want.clone())));
         }
     }
@@ -160,6 +183,17 @@ impl Pulls {
 
     pub fn is_running(&self, log: LogId) -> bool {
         self.running.contains(&log)
+    }
+
+    /// Whether the pull of this log waits for a value that is too large for this member, and no write that is still
+    /// on its way can replace that value.
+    pub fn is_oversized(&self, log: LogId) -> bool {
+        let Some(pull) = self.running.get(&log) else { return false };
+        let referred = pull.awaited.keys().filter_map(|member| self.running.get(&LogId::own(*member)));
+        let pulls = referred.chain([pull]);
+        let is_at_end =
+            |pull: &Pull| pull.listed >= pull.until && (pull.is_oversized() || pull.missing.is_empty());
+        pulls.clone().any(Pull::is_oversized) && pulls.into_iter().all(is_at_end)
     }
 
     pub fn complete_until(&self, log: LogId) -> u64 {
@@ -216,10 +250,23 @@ impl Pulls {
         true
     }
 
-    /// Handles an entry from a peer. It counts even if the store rejects it, because waiting would not help.
+    /// Handles an entry from a peer. It counts even if the store is full, because waiting would not help.
     pub fn handle_entry(&mut self, now: Mono, key_hash: u64, version: Version) {
         if !self.running.is_empty() {
             self.stop_awaiting(now, key_hash, |wanted, _| wanted <= version);
+        }
+    }
+
+    /// Handles an entry that is too large for this member. `version` is `None` for a response to WRITES_WANT that
+    /// could not be read to its end; a peer sends no version older than the requested one.
+    pub fn handle_oversized(&mut self, now: Mono, key_hash: u64, version: Option<Version>) {
+        let is_awaited = |wanted: Version| version.is_none_or(|version| wanted <= version);
+        let awaits =
+            |pull: &Pull| !pull.is_oversized() && pull.missing_version(key_hash).is_some_and(is_awaited);
+        for log in self.running_logs(awaits) {
+            let Some(pull) = self.running.get_mut(&log) else { continue };
+            pull.oversized = pull.missing_version(key_hash).map(|version| KeyVersion { key_hash, version });
+            self.running.hasten(log, now);
         }
     }
 
@@ -250,22 +297,23 @@ impl Pulls {
         self.running.iter().filter(|(_, pull)| filter(pull)).map(|(log, _)| *log).collect()
     }
 
-    /// Continues the pulls that are due. Returns whether any has completed or failed.
+    /// Continues the pulls that are due. Returns whether any has completed, has failed or is oversized.
     pub fn advance(&mut self, cx: &mut PullContext<'_>) -> bool {
-        let mut has_finished = false;
+        let mut has_outcome = false;
         while let Some((log, _, mut pull)) = self.running.take_due(cx.now) {
             if let Some(due) = self.step(cx, log, &mut pull) {
                 self.running.insert(log, due, pull);
+                has_outcome |= self.is_oversized(log);
                 continue;
             }
-            has_finished = true;
+            has_outcome = true;
             if log.scope == LogScope::Own {
                 for waiting in self.running_logs(|other| other.awaited.contains_key(&log.owner)) {
                     self.running.hasten(waiting, cx.now);
                 }
             }
         }
-        has_finished
+        has_outcome
     }
 
     /// Sends the next requests of a pull, and returns when it is due again. `None` if it has completed or failed.
@@ -285,7 +333,7 @@ impl Pulls {
             self.record_complete(cx.now, log, pull.listed);
             return None;
         }
-        if pull.has_waited(cx, STALL_TIMEOUT) {
+        if pull.has_waited(cx, if pull.listed < pull.until { STALL_TIMEOUT } else { LIVE_WRITER_TIMEOUT }) {
             return None;
         }
         if pull.tries > 0 && !pull.has_retried {

@@ -19,7 +19,7 @@ use self::target::HandoverTarget;
 use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::entry::{Entry, Version};
-use crate::shared::member::MemberId;
+use crate::shared::member::{Liveness, MemberId};
 use crate::shared::record::RumorId;
 use crate::shared::roster::Roster;
 use crate::shared::wire::Message;
@@ -66,6 +66,8 @@ pub trait HandoverEntries {
     fn versions_of(&self, id: RumorId) -> impl Iterator<Item = Version>;
     /// Whether the entry with this ID is still the stored version of its key.
     fn is_current(&self, id: RumorId) -> bool;
+    /// Whether the application would miss this entry after the leave. An ephemeral value disappears anyway.
+    fn matters_after_leave(&self, id: RumorId) -> bool;
     /// The member that wrote this version. For an entry with a short tombstone (`S10`), the writer can be
     /// found only while it is live.
     fn writer_of(&self, version: Version) -> MemberId;
@@ -264,18 +266,23 @@ impl Handover {
         is_joining: bool,
     ) -> Option<usize> {
         let active = self.active.take()?;
+        let is_own = |version| entries.is_written_by(version, roster.my_id());
+        let matters = |id: &RumorId| entries.matters_after_leave(*id);
         Some(match &active.target {
             Some(target) if target.has_confirmed_all() => 0,
             Some(target) => {
-                let from = self
-                    .matches
-                    .first_missing_second(|id| roster.is_live(id) && !active.leaving.contains(&id));
-                entries.ids_from(from, |_| true).filter(|id| target.is_unconfirmed(id)).count()
+                let stays = |id| roster.is_live(id) && !active.leaving.contains(&id);
+                let own = entries.ids_from(self.matches.first_missing_second(stays), is_own);
+                // To a partitioned member all peers look dead, but they still have their entries.
+                let is_dead = |id| roster.liveness(id) == Some(Liveness::Dead);
+                let from = self.matches.first_missing_second(|id| stays(id) || is_dead(id));
+                let is_inherited = |version| !is_own(version) && !is_dead(entries.writer_of(version));
+                let all = own.chain(entries.ids_from(from, is_inherited));
+                all.filter(|id| target.is_unconfirmed(id)).filter(matters).count()
             }
             // An unreachable cluster may keep running without this member's writes.
             None if roster.dead() > 0 || is_joining => {
-                let is_own = |version| entries.is_written_by(version, roster.my_id());
-                entries.ids_from(self.matches.first_missing_second(|_| true), is_own).count()
+                entries.ids_from(self.matches.first_missing_second(|_| true), is_own).filter(matters).count()
             }
             // This is the last member, so there is no cluster left that could lose the writes.
             None => 0,

@@ -61,7 +61,14 @@ impl HistorySummary {
 }
 
 /// Whether one of two members may have missed deletes. The peer computes the same result. `old_secs` is half of the
-/// tombstone lifetime. See the decision table in `docs/protocol/deletes.md`.
+/// tombstone lifetime. There is a conflict in two cases:
+///
+/// - Their last synchronized times for a common peer differ by more than `old_secs`.
+/// - Both histories are older than `old_secs`, and no process has synchronized with both members in that
+///   time. They also have no peer in common, or were not down together.
+///
+/// A peer gets such a time only from a match, because a member that has merely joined could have the state of
+/// either side of a partition.
 pub(super) fn conflict(
     me: MemberId,
     mine: &HistorySummary,

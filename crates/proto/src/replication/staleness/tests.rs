@@ -436,7 +436,7 @@ impl Side {
     }
 }
 
-/// Returns the applicable row of the decision table in `docs/protocol/deletes.md`.
+/// Returns which case of `summary::conflict` applies: 0 to 2 are conflicts.
 fn decide(a: &Side, b: &Side) -> usize {
     let half = u64::from(HALF);
     let is_recent = |t: Option<u64>| t.is_some_and(|t| t + half >= LATE);

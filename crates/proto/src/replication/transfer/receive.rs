@@ -45,14 +45,16 @@ pub enum Delivered {
     /// or as part of a bulk transfer.
     Message(Message),
     /// Record that this member lacks an entry, whose value is too large to be received. The stream is closed.
-    OversizedEntry,
+    OversizedEntry {
+        /// The hash of the entry's key, if it is the response to a WRITES_WANT (`L35`).
+        wanted_key_hash: Option<u64>,
+    },
 }
 
 /// Why the parts of a message are not buffered.
-#[derive(PartialEq)]
 enum PartError {
     /// A record or page exceeds the maximum message size.
-    OversizedEntry,
+    OversizedEntry { wanted_key_hash: Option<u64> },
     /// Another message exceeds that size, or too many messages are incomplete.
     OverLimit,
 }
@@ -145,8 +147,8 @@ impl Transfer {
                 Ok(None) => {}
                 Err(error) => {
                     self.refuse(now, stream, roster);
-                    if error == PartError::OversizedEntry {
-                        return Delivered::OversizedEntry;
+                    if let PartError::OversizedEntry { wanted_key_hash } = error {
+                        return Delivered::OversizedEntry { wanted_key_hash };
                     }
                 }
             },
@@ -189,7 +191,13 @@ impl Transfer {
         let bytes_max = INCOMPLETE_MESSAGES_MAX * self.parts_bytes_max;
         if s.parts.len() + bytes.len() > self.parts_bytes_max {
             let is_entry = matches!(kind_name(s.parts.first()), Some("record" | "page" | "writes_record"));
-            return Err(if is_entry { PartError::OversizedEntry } else { PartError::OverLimit });
+            let wanted_key_hash =
+                wire::peek_writes_record_key(&s.parts).map(|key| roster.hasher().key_hash(key));
+            return Err(if is_entry {
+                PartError::OversizedEntry { wanted_key_hash }
+            } else {
+                PartError::OverLimit
+            });
         }
         if kept + bytes.len() > bytes_max {
             self.reached_limits.insert(("bytes of incomplete messages", bytes_max));

@@ -328,9 +328,9 @@ options! {
         /// A process whose event loop is blocked for this long releases its locks (docs/guides/locks.md).
         pub blocked_max: Duration = ms(30_000) => "locks.blockedMaxMs" in 1_000..=86_400_000,
         /// Treats a member that has been dead this long as exited, so that locks recover after most voters'
-        /// hosts are lost (docs/production/troubleshooting.md#no-lock-is-granted). During a longer partition, two members can
-        /// then hold the same lock. In a cluster of three or more, a member that reaches no peer waits a minute
-        /// longer. Default never.
+        /// hosts are lost. During a longer partition, two members can then hold the same lock
+        /// (docs/reference/guarantees.md#lock-mutual-exclusion). In a cluster of three or more, a member that
+        /// reaches no peer waits a minute longer. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
         /// With `'auto'`, the first member that needs a lock bootstraps the group of voters, once every seed
         /// is a member. With `'manual'`, an operator does (docs/production/quorum.md#bootstrap-manually). With
@@ -397,7 +397,8 @@ options! {
         /// How long the tombstones of deleted keys are kept.
         pub tombstone_lifetime: Duration = ms(86_400_000),
         /// How long `start` and `join` wait for another member's state. Joining then continues in the
-        /// background. A seed function that takes longer emits `seedFailed`, but its result is still used.
+        /// background. If you omit this option, `start` waits up to 10 s longer while the state is arriving. A seed
+        /// function that takes longer than this timeout emits `seedFailed`, but its result is still used.
         pub join_timeout: Duration = ms(1_000) => "joinTimeoutMs" in 10..=600_000,
         /// How many members must meet before they form a new cluster. Until then they are not ready, and grant no
         /// lock, update or claim. Workers that share a port count once. A member that finds a running cluster does not
@@ -545,5 +546,20 @@ pub struct Seed {
     pub name: String,
     /// The resolved addresses, or the reason why the lookup failed. Empty if DNS has no addresses for the
     /// name.
-    pub addresses: Result<Vec<SocketAddr>, String>,
+    pub addresses: Result<Vec<SocketAddr>, SeedError>,
+}
+
+/// Why a seed is unusable.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct SeedError {
+    /// The cause, as text for the user.
+    pub text: String,
+    /// The seed is on another machine, and this member is bound to loopback.
+    pub is_beyond_loopback: bool,
+}
+
+impl<T: Into<String>> From<T> for SeedError {
+    fn from(text: T) -> SeedError {
+        SeedError { text: text.into(), is_beyond_loopback: false }
+    }
 }

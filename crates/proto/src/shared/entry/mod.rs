@@ -23,8 +23,8 @@ pub const NAMESPACED: &[u8] = "\u{10ffff}\u{10ffff}hearsay/".as_bytes();
 pub const NAMESPACED_END: &[u8] = b"\xf4\x8f\xbf\xbf\xf4\x8f\xbf\xbfhearsay/\xff";
 
 /// Ephemeral values, which live only as long as their writer, are marked by their TTL: it has this remainder
-/// modulo [`EPHEMERAL_STEP_MS`] (docs/protocol/ephemeral.md). The remainder is odd, so a TTL of whole seconds
-/// never matches.
+/// modulo [`EPHEMERAL_STEP_MS`] (docs/protocol/spreading.md#ephemeral-values). The remainder is odd, so a TTL
+/// of whole seconds never matches.
 const EPHEMERAL_MARK_MS: u64 = 0x7_3a5d;
 /// Distance between consecutive TTLs that mark an ephemeral value. See [`EPHEMERAL_MARK_MS`].
 const EPHEMERAL_STEP_MS: u64 = 1 << 20;

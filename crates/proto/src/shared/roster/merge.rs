@@ -1,4 +1,7 @@
-//! Merges member records and claims into the member table (`docs/protocol/records.md`).
+//! Merges member records and claims into the member table (`docs/protocol/spreading.md#records`).
+//!
+//! The Merkle tree covers only live members, so its root does not depend on who declared a death, or on when
+//! dead members are forgotten.
 
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use hearsay_base::Backoff;
 
 use crate::rng::Rng;
-use crate::shared::config::Seed;
+use crate::shared::config::{Seed, SeedError};
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::time::Mono;
@@ -80,7 +80,7 @@ struct SeedHost {
     name: String,
     unresolved: bool,
     /// The lookup error, or empty if the seed resolved.
-    error: String,
+    error: SeedError,
     /// Whether DNS reported that the name has no address. A failed lookup does not count, because members may
     /// still be running there.
     vacant: bool,
@@ -106,7 +106,7 @@ impl SeedHost {
 }
 
 /// The name of a failed seed, and the error.
-pub type SeedFailure = (String, String);
+pub type SeedFailure = (String, SeedError);
 
 /// All addresses at which other members may be found.
 #[derive(Default)]
@@ -229,13 +229,13 @@ impl Seeds {
             let mut host = SeedHost {
                 name: seed.name,
                 unresolved: false,
-                error: String::new(),
+                error: SeedError::default(),
                 vacant,
                 targets: Vec::new(),
                 former: Vec::new(),
                 tried_at,
             };
-            let addresses = if vacant { Err(NO_ADDRESS.to_owned()) } else { seed.addresses };
+            let addresses = if vacant { Err(NO_ADDRESS.into()) } else { seed.addresses };
             match addresses {
                 Ok(addresses) => {
                     for address in addresses {
@@ -252,7 +252,7 @@ impl Seeds {
                 Err(error) => {
                     host.unresolved = true;
                     host.tried_at = None;
-                    failures.extend(self.report_failure(now, &host.name, &error));
+                    failures.extend(self.report_failure(now, &host.name, error.clone()));
                     host.error = error;
                     host.former = former.remove(&host.name).unwrap_or_default();
                 }
@@ -282,14 +282,14 @@ impl Seeds {
         }
     }
 
-    fn report_failure(&mut self, now: Mono, name: &str, error: &str) -> Option<SeedFailure> {
+    fn report_failure(&mut self, now: Mono, name: &str, error: SeedError) -> Option<SeedFailure> {
         let backoff = self.failure_reports.entry(name.to_owned()).or_default();
         if now < backoff.report_at {
             return None;
         }
         backoff.report_at = now + REPORT_BACKOFF.delay(backoff.count);
         backoff.count = backoff.count.saturating_add(1);
-        Some((name.to_owned(), error.to_owned()))
+        Some((name.to_owned(), error))
     }
 
     /// Marks an address as this member's own. Returns false if it is unknown or already marked.
@@ -394,7 +394,7 @@ impl Seeds {
     }
 
     /// Seeds that failed to resolve, each with its error.
-    pub fn unresolved(&self) -> Vec<(String, String)> {
+    pub fn unresolved(&self) -> Vec<SeedFailure> {
         let unresolved = self.hosts.iter().filter(|h| h.unresolved);
         unresolved.map(|h| (h.name.clone(), h.error.clone())).collect()
     }
@@ -628,7 +628,7 @@ impl Seeds {
                 failed.push((host.name.clone(), if challenged { UNREACHABLE } else { NO_ANSWER }));
             }
         }
-        failed.iter().filter_map(|(name, error)| self.report_failure(now, name, error)).collect()
+        failed.into_iter().filter_map(|(name, error)| self.report_failure(now, &name, error.into())).collect()
     }
 
     /// When [`Seeds::take_failures`] is due.

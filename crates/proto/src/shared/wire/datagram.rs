@@ -3,11 +3,12 @@
 
 use hearsay_base::codec::{Count, Decode, DecodeError, Field, Layout, Limits, Reader, Sink};
 
+use super::count::kind_name;
 use super::message::*;
 use super::parts::put_record;
 use crate::shared::entry::VALUE_BYTES_CEILING;
 use crate::shared::member::{Claim, MemberId};
-use crate::shared::record::Record;
+use crate::shared::record::{Record, Tree};
 
 /// Maximum number of messages in one datagram or frame, including messages of unknown kinds.
 pub const MESSAGES_MAX: usize = 16_384;
@@ -163,6 +164,17 @@ pub fn decode_message<'a, M: Layout<'a> + Field<'a>>(
 ) -> Decode<Option<M>> {
     let (mut messages, skipped) = read_messages(bytes, limits, framing)?;
     if messages.len() + skipped == 1 { Ok(messages.pop()) } else { Err(DecodeError::Trailing) }
+}
+
+/// The key in the first bytes of a WRITES_RECORD with the framing of a stream. `None` for any other bytes.
+pub fn peek_writes_record_key(bytes: &[u8]) -> Option<&[u8]> {
+    let mut reader = Reader::new(bytes);
+    let (kind, _length) = (reader.u8().ok()?, reader.u32().ok()?);
+    if kind_name(kind.into()) != Some("writes_record") || Tree::read(&mut reader).ok()? != Tree::Entries {
+        return None;
+    }
+    let key_bytes = usize::try_from(reader.varint().ok()?).ok()?;
+    reader.take(key_bytes).ok()
 }
 
 /// Reads messages until the input ends. Returns those of known kinds, and the number skipped.

@@ -1,5 +1,5 @@
 //! Keeps values that may have expired prematurely because the local clock is ahead, and revives them when the
-//! clock is corrected (docs/protocol/records.md).
+//! clock is corrected (docs/protocol/spreading.md#records).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

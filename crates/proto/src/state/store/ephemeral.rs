@@ -1,4 +1,5 @@
-//! Tracks ephemeral values by writer, and hides those whose writer is not live (docs/protocol/ephemeral.md).
+//! Tracks ephemeral values by writer, and hides those whose writer is not live
+//! (docs/protocol/spreading.md#ephemeral-values).
 //!
 //! Visibility is not replicated. Each member hides the values of writers that it considers dead or left, and
 //! shows them again if it was wrong. The values expire on all members at the same time, unless their writer

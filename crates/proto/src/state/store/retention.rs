@@ -3,6 +3,9 @@
 //!
 //! An entry's *retention* is how long after the write its tombstone is kept. A short retention is encoded in
 //! the writer field of the entry's version.
+//!
+//! A writer ID from an earlier release can contain the marker by chance, about one in 16 million. The
+//! tombstones that such a member wrote in a namespace can be forgotten early.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,8 @@
 //! Point-in-time snapshots for backups. A snapshot is read in pages while writes continue. It is
 //! copy-on-write, so it holds only the old entries of keys that change before the reader reaches them.
+//!
+//! A plain scan would not do for counters: a fold between two pages could delete parts after their old base
+//! was read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

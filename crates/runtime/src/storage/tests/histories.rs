@@ -25,7 +25,7 @@ use super::crashes::{TestRng, kill};
 use super::rows;
 use crate::storage::directories::{Directories, open_in};
 use crate::storage::disk::Disk;
-use crate::storage::files::{Files, IN_USE, OpenFile};
+use crate::storage::files::{Files, OpenFile};
 use crate::storage::*;
 
 const HOUR: u64 = 3_600_000;
@@ -90,7 +90,7 @@ impl Directories for MemoryDirectories {
     fn lock(&self, number: u32) -> Result<Box<dyn Files>, Failure> {
         let directory = self.0.lock().unwrap().entry(number).or_default().clone();
         if directory.is_locked.swap(true, Ordering::Relaxed) {
-            return Err(Failure::new(IN_USE));
+            return Err(Failure::InUse);
         }
         Ok(Box::new(Locked(directory)))
     }

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use hearsay_proto::Event;
 use hearsay_proto::entry::{Entry, Version};
-use hearsay_proto::log_record::{Fact, LogRecord};
 use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId};
 use hearsay_proto::saved_rows::{Own, SavedPeer, Write};
 use hearsay_proto::time::{Second, Stamp, Wall};
@@ -264,14 +263,14 @@ fn a_full_disk_loses_no_row_and_recovers_when_space_is_freed() {
     assert_eq!(rows(&mut store), [entry(1, b"new", None), entry(2, b"new", None)]);
 }
 
-/// Records the storage failures and log records that a member reports.
+/// Records the storage failures, log records and unsaved writes that a member reports.
 #[derive(Default)]
-struct StorageReports(Mutex<Vec<Option<String>>>, Mutex<Vec<LogRecord>>);
+struct StorageReports(Mutex<Vec<Option<String>>>, Mutex<Vec<Event>>);
 
 impl Listener for StorageReports {
     fn event(&self, event: Event) {
-        if let Event::Logged(note) = event {
-            self.1.lock().unwrap().push(note);
+        if matches!(event, Event::Logged(_) | Event::WritesUnsaved { .. }) {
+            self.1.lock().unwrap().push(event);
         }
     }
     fn storage(&self, failure: Option<String>) {
@@ -318,7 +317,7 @@ async fn a_member_survives_a_disk_failure_and_resumes_saving() {
 }
 
 #[tokio::test]
-async fn stopping_with_unsaved_writes_logs_a_warning() {
+async fn stopping_with_unsaved_writes_reports_their_number() {
     let disk = Disk::default();
     let store = store_on(&disk);
     let reports = Arc::new(StorageReports::default());
@@ -328,7 +327,7 @@ async fn stopping_with_unsaved_writes_logs_a_warning() {
     write(&handle, b"l", b"1");
     handle.stop().await;
     let notes = reports.1.lock().unwrap();
-    assert!(matches!(&notes[..], [note] if note.facts == [("changes", Fact::Number(2.0))]), "{notes:?}");
+    assert!(matches!(&notes[..], [Event::WritesUnsaved { changes: 2 }]), "{notes:?}");
 }
 
 #[tokio::test]
@@ -352,7 +351,7 @@ fn write_reports_corruption_found_during_compaction() {
     bytes[50_000] ^= 1;
     fs::write(directory.file(), bytes).unwrap();
     let failure = (0..200).find_map(|turn| write(&mut store, turn).err()).unwrap();
-    assert!(failure.0.contains("damaged"), "{failure:?}");
+    assert!(failure.to_string().contains("damaged"), "{failure:?}");
 }
 
 #[test]

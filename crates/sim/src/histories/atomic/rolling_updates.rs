@@ -262,7 +262,7 @@ impl Rollout {
         true
     }
 
-    /// The limit in `docs/protocol/quorum-limits.md` that this run has met.
+    /// The limit in `docs/protocol/forming.md#known-limits` that this run has met.
     fn documented_limit(&self) -> Option<&'static str> {
         let Case { members, pace, has_surge, fault, hits_coordinator, .. } = self.case;
         if fault != Fault::Loss || has_surge {

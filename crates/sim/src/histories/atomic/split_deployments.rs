@@ -252,7 +252,7 @@ fn play(seed: u64, case: Case) -> (Figures, Option<String>) {
     figures.count(holders, usize::from(!of_locks.is_empty()));
     figures.count(repeats, usize::from(!of_updates.is_empty()));
     figures.count(operators, usize::from(!has_resumed));
-    // The limit in `docs/protocol/quorum-limits.md`: a leave just after this fault can count as a crash.
+    // The limit in `docs/protocol/forming.md#known-limits`: a leave just after this fault can count as a crash.
     let may_stall = case.is_deaf_coordinator_in_memory() && case.workers > 1 && case.second == 0;
     let failure = (of_groups.into_iter().next())
         .or(run.users.world.checker.failures.first().cloned())

@@ -10,6 +10,7 @@ use hearsay_proto::time::Mono;
 use crate::world::World;
 
 /// A write under a lock.
+#[derive(Clone)]
 pub struct Write {
     pub key: String,
     /// `None` for a delete.

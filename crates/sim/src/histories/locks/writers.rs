@@ -11,11 +11,26 @@ use super::cluster::{Cluster, between};
 use super::reads::{ReadChecker, Write};
 
 const LOCKS: usize = 2;
+/// The lock under which a member leads, while it also takes the other locks.
+const LEADER_LOCK: LockKey = LOCKS as LockKey + 1;
+const LEADERSHIP_MAX_MS: usize = 1_500;
 /// The number of keys under each lock. Most of them keep their value through a whole partition.
 const KEYS: usize = 600;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often an application checks whether its member may lock again.
 const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The two applications of a process. Their holds nest and overlap.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Caller,
+    Leader,
+}
+
+const ROLES: [Role; 2] = [Role::Caller, Role::Leader];
+
+/// A host, the number of its process, and a role.
+type Application = (usize, u64, Role);
 
 /// What an application does until its next step.
 #[derive(Clone, Copy)]
@@ -25,7 +40,7 @@ enum Activity {
     Holding { lock: LockKey, request: u64 },
 }
 
-/// A cluster with one application on each member.
+/// A cluster with the applications of [`ROLES`] on each member.
 pub struct Writers {
     pub cluster: Cluster,
     /// The longest pause between two locks of an application, in ms.
@@ -37,8 +52,10 @@ pub struct Writers {
     /// When each host last checked its reads under a lock.
     pub read_at: BTreeMap<usize, Mono>,
     checker: ReadChecker,
-    /// By host and process number: the activity, and the time of the next step.
-    applications: BTreeMap<(usize, u64), (Activity, Mono)>,
+    /// The activity of each application, and the time of the next step.
+    applications: BTreeMap<Application, (Activity, Mono)>,
+    /// For each application that holds a lock: all that its process has written since the grant.
+    unreleased: BTreeMap<Application, Vec<Write>>,
     grants_seen: usize,
 }
 
@@ -52,6 +69,7 @@ impl Writers {
             read_at: BTreeMap::new(),
             checker: ReadChecker::default(),
             applications: BTreeMap::new(),
+            unreleased: BTreeMap::new(),
             grants_seen: 0,
         }
     }
@@ -78,35 +96,47 @@ impl Writers {
 
     /// Starts a graceful leave. A holder writes first, and leaves the release to its member.
     pub fn leave(&mut self, host: usize) {
-        let process = (host, self.cluster.world.runs(host));
-        if let Some((Activity::Holding { lock, request }, _)) = self.applications.get(&process).copied() {
-            self.write(host, lock, request);
+        for role in ROLES {
+            let application = self.application(host, role);
+            let before = self.applications.insert(application, (Activity::Idle, Mono::FAR));
+            if let Some((Activity::Holding { lock, request }, _)) = before {
+                self.write(host, lock, request);
+                self.record_release(host, role, lock, request);
+            }
         }
-        self.applications.insert(process, (Activity::Idle, Mono::FAR));
         self.cluster.leave(host);
+    }
+
+    fn application(&self, host: usize, role: Role) -> Application {
+        (host, self.cluster.world.runs(host), role)
     }
 
     fn step_applications(&mut self) {
         let world = &self.cluster.world;
         let now = world.now;
-        self.applications.retain(|(host, run), _| world.is_up(*host) && world.runs(*host) == *run);
-        for host in self.cluster.living() {
-            let process = (host, self.cluster.world.runs(host));
-            let (activity, at) = self.applications.get(&process).copied().unwrap_or((Activity::Idle, now));
+        self.applications.retain(|(host, run, _), _| world.is_up(*host) && world.runs(*host) == *run);
+        for (host, role) in self.cluster.living().into_iter().flat_map(|host| ROLES.map(|role| (host, role)))
+        {
+            let application = self.application(host, role);
+            let (activity, at) =
+                self.applications.get(&application).copied().unwrap_or((Activity::Idle, now));
             if at <= now {
-                let (activity, wait) = self.step(host, activity);
-                self.applications.insert(process, (activity, now + wait));
+                let (activity, wait) = self.step(host, role, activity);
+                self.applications.insert(application, (activity, now + wait));
             }
         }
     }
 
-    fn step(&mut self, host: usize, activity: Activity) -> (Activity, Duration) {
+    fn step(&mut self, host: usize, role: Role, activity: Activity) -> (Activity, Duration) {
         if !self.cluster.runs(host) {
             return (activity, SYNC_POLL_INTERVAL);
         }
         match activity {
             Activity::Idle => {
-                let lock = 1 + self.cluster.rng.below(LOCKS) as LockKey;
+                let lock = match role {
+                    Role::Caller => 1 + self.cluster.rng.below(LOCKS) as LockKey,
+                    Role::Leader => LEADER_LOCK,
+                };
                 match self.may_lock(host).then(|| self.cluster.lock(host, lock, LOCK_TIMEOUT)).flatten() {
                     Some(request) => (Activity::Waiting { lock, request }, LOCK_TIMEOUT),
                     None => (Activity::Idle, SYNC_POLL_INTERVAL),
@@ -120,6 +150,7 @@ impl Writers {
                 if self.cluster.rng.chance(self.write_chance) {
                     self.write(host, lock, request);
                 }
+                self.record_release(host, role, lock, request);
                 self.cluster.release(host, request);
                 (Activity::Idle, between(&mut self.cluster.rng, 0, self.pause_max_ms))
             }
@@ -138,18 +169,21 @@ impl Writers {
                 return;
             };
             self.grants_seen += 1;
-            let process = (host, self.cluster.world.runs(host));
-            if let Some((Activity::Waiting { lock, request }, _)) = self.applications.get(&process).copied()
-                && request == granted
-            {
-                let (activity, wait) = self.read(host, lock, request);
-                self.applications.insert(process, (activity, self.cluster.world.now + wait));
+            for role in ROLES {
+                let application = self.application(host, role);
+                if let Some((Activity::Waiting { lock, request }, _)) =
+                    self.applications.get(&application).copied()
+                    && request == granted
+                {
+                    let (activity, wait) = self.read(host, role, lock, request);
+                    self.applications.insert(application, (activity, self.cluster.world.now + wait));
+                }
             }
         }
     }
 
     /// Checks what a new holder reads. Like `cluster.lock`, it returns the lock if its member is catching up.
-    fn read(&mut self, host: usize, lock: LockKey, request: u64) -> (Activity, Duration) {
+    fn read(&mut self, host: usize, role: Role, lock: LockKey, request: u64) -> (Activity, Duration) {
         if !self.may_lock(host) || !self.cluster.runs(host) {
             return (Activity::Waiting { lock, request }, Duration::ZERO);
         }
@@ -157,11 +191,21 @@ impl Writers {
             self.cluster.check.borrow_mut().failure.get_or_insert(failure);
         }
         self.cluster.figures.count("checked holders", 1);
-        self.read_at.insert(host, self.cluster.world.now);
-        (Activity::Holding { lock, request }, between(&mut self.cluster.rng, 0, 30))
+        self.unreleased.insert(self.application(host, role), Vec::new());
+        let hold_max_ms = match role {
+            Role::Caller => {
+                self.read_at.insert(host, self.cluster.world.now);
+                30
+            }
+            Role::Leader => {
+                self.write(host, lock, request);
+                LEADERSHIP_MAX_MS
+            }
+        };
+        (Activity::Holding { lock, request }, between(&mut self.cluster.rng, 0, hold_max_ms))
     }
 
-    /// Increments the lock's counter, and sometimes writes or deletes other keys. The release must follow.
+    /// Increments the lock's counter, and sometimes writes or deletes other keys.
     fn write(&mut self, host: usize, lock: LockKey, request: u64) {
         let Cluster { world, rng, .. } = &mut self.cluster;
         let more = [0, 0, 0, 0, 1, 1, 1, 3, 3, 40][rng.below(10)];
@@ -187,7 +231,25 @@ impl Writers {
         });
         let writes = writes.unwrap_or_default();
         self.cluster.figures.count("writes", writes.len());
-        self.checker.record_release(&self.cluster.world, host, lock, writes);
+        let mut holds = 0;
+        for role in ROLES {
+            let application = self.application(host, role);
+            if let Some(unreleased) = self.unreleased.get_mut(&application) {
+                unreleased.extend_from_slice(&writes);
+                holds += 1;
+            }
+        }
+        self.cluster.figures.count("writes under two locks", if holds > 1 { writes.len() } else { 0 });
+    }
+
+    /// Requires the writes of a hold for the next holders, unless the lock is lost. The release must follow.
+    fn record_release(&mut self, host: usize, role: Role, lock: LockKey, request: u64) {
+        let application = self.application(host, role);
+        let writes = self.unreleased.remove(&application).unwrap_or_default();
+        let world = &self.cluster.world;
+        if world.gossip(host).is_some_and(|gossip| gossip.holds_lock(world.clock(host), request)) {
+            self.checker.record_release(world, host, lock, writes);
+        }
         if self.minority.contains(&host) {
             self.excuse(host);
         }

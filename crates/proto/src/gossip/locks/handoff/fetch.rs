@@ -89,7 +89,11 @@ impl Gossip {
         self.record_copy_progress(from);
         let (me, rows_max) = (self.roster.my_id(), if is_long { WRITE_ROWS_MAX } else { DATAGRAM_ROWS_MAX });
         let list = if log == LogId::own(me) {
-            self.handoff.own.list(now.mono, me, (after, until), rows_max)
+            let list = self.handoff.own.list(now.mono, me, (after, until), rows_max);
+            if list.until < until {
+                self.handoff.own.record_reader(now.mono, from, after);
+            }
+            list
         } else if self.coordinates_handoff() && (log.owner == me || log.scope == LogScope::Own) {
             let known = if log.owner == me { until } else { self.handoff.pulls.listed_until(log) };
             self.handoff.ledger.list(now.mono, log, (after, until.min(known)), rows_max)

@@ -2,6 +2,7 @@
 //! grants, and withholds a grant until this member has them (`L35`).
 
 mod fetch;
+mod grants;
 mod report;
 
 use std::collections::BTreeMap;
@@ -14,11 +15,11 @@ use crate::gossip::Gossip;
 use crate::replication::handoff::{Ledger, OwnWrites, Pulls};
 use crate::shared::budget::{BACKLOG_DELAY_MAX, Class};
 use crate::shared::entry::Entry;
-use crate::shared::member::{HANDS_OFF_WRITES, MemberId};
-use crate::shared::output::{Event, LockRefusal};
+use crate::shared::member::MemberId;
 use crate::shared::wire::{KeyVersion, LogId, LogScope, Message, Required, WriteList};
 use crate::tables::{Timed, remove_and_shrink};
 use crate::time::{Mono, Now};
+use grants::{Lag, WithheldGrant};
 use report::PendingReport;
 
 /// How long a try-lock waits for the writes of earlier holders.
@@ -32,20 +33,16 @@ struct Request {
     lists: Vec<WriteList>,
 }
 
-struct WithheldGrant {
-    token: u64,
-    /// The logs whose writes are needed, and up to which position.
-    logs: Vec<(LogId, u64)>,
-}
-
 #[derive(Default)]
 pub(in crate::gossip) struct Handoff {
     own: OwnWrites,
     ledger: Ledger,
     pub pulls: Pulls,
     requests: BTreeMap<u64, Request>,
-    /// By request. Due when the request times out.
+    /// By request. Due when the lock is to be returned, and afterwards when the request is to be refused.
     withheld: Timed<u64, WithheldGrant>,
+    /// By lock. Due when it is to be forgotten.
+    lags: Timed<LogScope, Lag>,
     coordinator: Option<MemberId>,
     report: Option<PendingReport>,
 }
@@ -70,7 +67,8 @@ impl Handoff {
     pub fn deadline(&self) -> Mono {
         let report = self.report.as_ref().map_or(Mono::FAR, |report| report.send_at);
         let logs = self.own.deadline().min(self.ledger.deadline());
-        logs.min(self.pulls.deadline()).min(self.withheld.deadline()).min(report)
+        let grants = self.withheld.deadline().min(self.lags.deadline());
+        logs.min(self.pulls.deadline()).min(grants).min(report)
     }
 
     /// The name, length and limit of each log, for audits.
@@ -93,10 +91,6 @@ impl Gossip {
             let write = KeyVersion { key_hash: self.store.key_hash_of_write(entry), version: entry.version };
             self.handoff.own.record_write(now.mono, self.roster.my_id(), write);
         }
-    }
-
-    fn hands_off_writes(&self, id: MemberId) -> bool {
-        self.roster.profile(id).is_some_and(|profile| profile.revision & HANDS_OFF_WRITES != 0)
     }
 
     fn coordinates_handoff(&self) -> bool {
@@ -145,11 +139,11 @@ impl Gossip {
     }
 
     fn attach_writes(&mut self, now: Now, to: MemberId, message: LockMessage) -> Message {
-        let mut lists = match message.body {
+        let lists = match message.body {
             Body::Done { request, .. } => {
                 Vec::from_iter(self.handoff.own.unconfirmed_release(request).cloned())
             }
-            Body::Sync { .. } | Body::Handover(..) => Vec::from_iter(self.release_of_all_locks(now)),
+            Body::Sync { .. } | Body::Handover(..) => self.pending_releases(now),
             Body::Grant { request, .. } => {
                 self.locking.locks.granted_key(to, request).map_or(Vec::new(), |lock| {
                     self.handoff.ledger.lists_for_grant(now.mono, self.roster.my_id(), scope_of(lock))
@@ -157,7 +151,6 @@ impl Gossip {
             }
             _ => Vec::new(),
         };
-        lists.retain(|_| self.hands_off_writes(to));
         let message = Box::new(message);
         if lists.is_empty() { Message::Locks(message) } else { Message::LocksAfter { lists, message } }
     }
@@ -186,81 +179,8 @@ impl Gossip {
         self.handle_locks(now, from, message);
     }
 
-    /// Reports an expired lease. If the grant was still withheld, the application only learns that it has no lock.
-    pub(super) fn report_lost_lock(&mut self, request: u64) {
-        let refused = Event::LockRefused { request, why: LockRefusal::MissingWrites };
-        let event = if self.handoff.forget(request) { refused } else { Event::LockLost { request } };
-        self.emit(event);
-    }
-
-    /// Reports a grant to the application, now or when the writes of earlier holders have arrived.
-    pub(super) fn grant_after_writes(&mut self, now: Now, request: u64, token: u64) {
-        let Some(known) = self.handoff.requests.get_mut(&request) else {
-            return self.emit(Event::LockGranted { request, token });
-        };
-        let (lock, timeout_at, received) = (known.lock, known.timeout_at, std::mem::take(&mut known.lists));
-        let mut lists =
-            if self.coordinates_handoff() { self.lists_for_own_grant(now, lock) } else { received };
-        lists.retain(|list| !self.handoff.pulls.has(list.log, list.until));
-        if lists.is_empty() {
-            return self.announce_grant(request, token);
-        }
-        let logs = lists.iter().map(|list| (list.log, list.until)).collect();
-        self.handoff.withheld.insert(request, timeout_at, WithheldGrant { token, logs });
-        self.with_pulls(now, |pulls, cx| {
-            for list in &lists {
-                pulls.begin(now.mono, list.log, list.until);
-                pulls.handle_list(cx, list);
-            }
-        });
-        self.advance_pulls(now);
-    }
-
-    /// The coordinator cannot poll itself, so it takes all rows that it has not read yet.
-    fn lists_for_own_grant(&self, now: Now, lock: LogScope) -> Vec<WriteList> {
-        let Handoff { ledger, pulls, .. } = &self.handoff;
-        let unread = |tail: WriteList| {
-            ledger.list(now.mono, tail.log, (pulls.complete_until(tail.log), tail.until), usize::MAX)
-        };
-        ledger.lists_for_grant(now.mono, self.roster.my_id(), lock).into_iter().map(unread).collect()
-    }
-
-    fn announce_grant(&mut self, request: u64, token: u64) {
-        self.handoff.withheld.remove(&request);
-        self.handoff.own.begin_hold(request);
-        self.emit(Event::LockGranted { request, token });
-    }
-
-    /// Continues the pulls, and announces or refuses the withheld grants whose pulls have finished.
-    fn advance_pulls(&mut self, now: Now) {
-        if !self.with_pulls(now, Pulls::advance) {
-            return;
-        }
-        let Handoff { pulls, withheld, .. } = &self.handoff;
-        let outcome = |(request, grant): (&u64, &WithheldGrant)| {
-            let mut lacking = grant.logs.iter().filter(|(log, until)| !pulls.has(*log, *until)).peekable();
-            let token = lacking.peek().is_none().then_some(grant.token);
-            (token.is_some() || lacking.any(|(log, _)| !pulls.is_running(*log))).then_some((*request, token))
-        };
-        for (request, token) in Vec::from_iter(withheld.iter().filter_map(outcome)) {
-            match token.filter(|_| self.holds_lock(now, request)) {
-                Some(token) => self.announce_grant(request, token),
-                None => self.refuse_withheld_grant(now, request),
-            }
-        }
-    }
-
-    /// Returns a lock to the coordinator, so that a member that cannot get the writes blocks no other caller.
-    fn refuse_withheld_grant(&mut self, now: Now, request: u64) {
-        self.unlock(now, request);
-        self.emit(Event::LockRefused { request, why: LockRefusal::MissingWrites });
-    }
-
     pub(in crate::gossip) fn handoff_timeout(&mut self, now: Now) {
-        self.advance_pulls(now);
-        while let Some(request) = self.handoff.withheld.next_due(now.mono) {
-            self.refuse_withheld_grant(now, request);
-        }
+        self.withheld_grants_timeout(now);
         self.send_due_report(now);
         if self.handoff.own.deadline() <= now.mono {
             let is_backlogged =

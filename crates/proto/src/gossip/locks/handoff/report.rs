@@ -4,6 +4,7 @@ use crate::gossip::Gossip;
 use crate::replication::handoff::{OwnWrites, Pulls};
 use crate::shared::budget::Class;
 use crate::shared::member::MemberId;
+use crate::shared::output::LockRefusal;
 use crate::shared::wire::{LogId, LogReport, Message, WriteList};
 use crate::time::{Mono, Now};
 
@@ -29,7 +30,7 @@ impl Gossip {
         self.handoff.coordinator = coordinator;
         // Only the previous coordinator could list what these grants need.
         for request in Vec::from_iter(self.handoff.withheld.iter().map(|(request, _)| *request)) {
-            self.refuse_withheld_grant(now, request);
+            self.refuse_withheld_grant(now, request, LockRefusal::MissingWrites);
         }
         if self.coordinates_handoff() {
             // This member has not copied the logs that it read earlier.
@@ -55,13 +56,23 @@ impl Gossip {
     }
 
     /// What accompanies a SYNC or HANDOVER. Both free locks without naming them, and can overtake the report.
-    pub(super) fn release_of_all_locks(&mut self, now: Now) -> Option<WriteList> {
+    pub(super) fn pending_releases(&mut self, now: Now) -> Vec<WriteList> {
+        if self.report_for_all_locks().is_none() {
+            // A release of all locks would make unrelated locks wait for a member that may be unreachable.
+            if let Some(releases) = self.handoff.own.few_unconfirmed_releases() {
+                return releases;
+            }
+        }
         if self.handoff.own.has_unconfirmed_releases() {
             self.report_log(now, true);
         }
-        let report = self.handoff.report.as_ref()?.report;
-        let release = || OwnWrites::release_of_all_locks(now.mono, self.roster.my_id(), report.until);
-        report.is_for_all_locks.then(release)
+        let release =
+            |report: LogReport| OwnWrites::release_of_all_locks(now.mono, self.roster.my_id(), report.until);
+        Vec::from_iter(self.report_for_all_locks().map(release))
+    }
+
+    fn report_for_all_locks(&self) -> Option<LogReport> {
+        self.handoff.report.as_ref().map(|pending| pending.report).filter(|report| report.is_for_all_locks)
     }
 
     pub(super) fn send_due_report(&mut self, now: Now) {
@@ -74,7 +85,7 @@ impl Gossip {
         let wait = self.detector.response_wait(self.handoff.coordinator);
         pending.send_at = now.mono + wait * (1 << pending.unanswered.min(DOUBLINGS_MAX));
         pending.unanswered = pending.unanswered.saturating_add(1);
-        if let Some(coordinator) = self.handoff.coordinator.filter(|id| self.hands_off_writes(*id)) {
+        if let Some(coordinator) = self.handoff.coordinator {
             self.post(coordinator, Message::WritesReport(pending.report), Class::Detector);
         }
         self.handoff.report = Some(pending);
@@ -117,6 +128,6 @@ impl Gossip {
     /// Whether a leaving member must keep running, because the coordinator is still copying its writes.
     pub(in crate::gossip) fn awaits_copy_of_writes(&self) -> bool {
         self.handoff.report.as_ref().is_some_and(|pending| pending.unanswered < UNANSWERED_REPORTS_MAX)
-            && self.handoff.coordinator.is_some_and(|id| self.roster.is_live(id) && self.hands_off_writes(id))
+            && self.handoff.coordinator.is_some_and(|id| self.roster.is_live(id))
     }
 }

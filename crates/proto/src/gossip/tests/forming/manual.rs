@@ -101,7 +101,10 @@ fn the_command_is_rejected_while_a_voter_may_run_behind_a_partition() {
     assert!(world.bootstrap(0).unwrap(), "other directories may still arrive");
     assert!(!world.locks(0, secs(20)));
     let error = world.bootstrap(1).unwrap_err().to_string();
-    assert!(error.ends_with("`hearsay force-leave m2`") && !error.contains("bootstrap-locks"), "{error}");
+    assert!(
+        error.ends_with("`hearsay force-leave --yes m2`") && !error.contains("bootstrap-locks"),
+        "{error}"
+    );
     world.power_off(&[2]);
     world.give_up(1, &["m2"]);
     assert!(world.locks(0, secs(20)));

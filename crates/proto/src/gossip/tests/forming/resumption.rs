@@ -140,7 +140,7 @@ fn force_leave_on_any_member_replaces_a_lost_directory() {
         world.run(secs(12));
         let advice = world.advice(operated);
         assert!(
-            advice.contains("last voters: m2;") && advice.ends_with("`hearsay force-leave m2`"),
+            advice.contains("last voters: m2;") && advice.ends_with("`hearsay force-leave --yes m2`"),
             "{advice}"
         );
         world.command(operated, |g, now| g.force_leave(now, "m2")).unwrap();
@@ -168,8 +168,30 @@ fn a_copy_of_a_directory_does_not_count() {
         world.boot_manual(&[0, 1, 3]);
         assert!(!world.locks(3, secs(12)));
         let advice = world.advice(3);
-        assert!(advice.contains("a copy of a directory") && advice.ends_with("force-leave m2`"), "{advice}");
+        assert!(
+            advice.contains("a copy of a directory") && advice.ends_with("force-leave --yes m2`"),
+            "{advice}"
+        );
+        assert!(advice.starts_with("this member's storage directory is a copy"), "{advice}");
+        assert!(!world.advice(0).contains("is a copy"), "its directory is the original");
     }
+}
+
+/// Early releases saved no names of voters.
+#[test]
+fn a_copy_that_lacks_the_name_of_its_voter_says_that_it_is_a_copy() {
+    let mut world = bootstrapped();
+    world.power_off(&SEEDS);
+    world.hosts[3].disk = world.hosts[2].disk.clone();
+    world.hosts[3].disk.as_mut().unwrap().retain(|_, row| !matches!(row, Write::VoterNotes(_)));
+    world.boot_manual(&[3]);
+    assert!(!world.locks(3, secs(12)));
+    let advice = world.advice(3);
+    assert!(advice.starts_with("this member's storage directory is a copy"), "{advice}");
+    assert!(
+        advice.contains("the process that used the original") && !advice.contains("no record"),
+        "{advice}"
+    );
 }
 
 #[test]
@@ -182,7 +204,7 @@ fn a_vote_that_was_saved_without_its_terms_does_not_count() {
     }
     world.boot_manual(&SEEDS);
     assert!(!world.locks(0, secs(12)));
-    assert!(world.advice(0).ends_with("`hearsay force-leave m2`"), "{}", world.advice(0));
+    assert!(world.advice(0).ends_with("`hearsay force-leave --yes m2`"), "{}", world.advice(0));
 }
 
 #[test]

@@ -111,7 +111,7 @@ impl Peer {
     }
     pub(super) fn failures(&self) -> Vec<String> {
         let failed = |a: &JoinAction| match a {
-            JoinAction::SeedFailed { error, .. } => Some(error.clone()),
+            JoinAction::SeedFailed { error, .. } => Some(error.text.clone()),
             _ => None,
         };
         self.log.iter().filter_map(|(_, a)| failed(a)).collect()

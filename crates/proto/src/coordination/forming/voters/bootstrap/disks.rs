@@ -1,5 +1,6 @@
 //! Delays the first claim after all members restart from disk (`C0`). A member that stopped later than this
-//! one may have the only record of a claim. Claims need no quorum, so the wait is limited.
+//! one may have the only record of a claim. A claim with `minMembers` needs no quorum, so the wait is
+//! limited.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Decides whether another member's process (an *instance*) has exited, as opposed to being unreachable
-//! (`L14`). `docs/protocol/exit-evidence.md` has the assumption behind each rule.
+//! (`L14`). `docs/protocol/forming.md#exit-evidence` has the assumption behind each rule.
 //!
 //! Evidence frees the locks of an instance before its lease expires, so it must identify that exact instance.
 //! Member records, names and addresses are never evidence: they may be outdated, and another process can

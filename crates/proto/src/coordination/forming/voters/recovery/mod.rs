@@ -2,6 +2,9 @@
 //!
 //! The *initiator* polls all reachable members for a [`QuorumReport`]. It has no timers: the operator's call
 //! repeats [`Recovery::step`], so an abandoned call leaves nothing running.
+//!
+//! A report has room for a limited number of lost processes, voters first. A preview on a member that joined
+//! after a larger loss can therefore omit non-voters, and warns of that.
 
 mod steps;
 
