@@ -60,7 +60,8 @@ function* searchModuleDirectories(): Generator<[importName: string, root: string
 
 /** The copies of hearsay that bundled code can reach. Those that are imported by a published name come first. */
 function* reachableInstallations(): Generator<string> {
-  // This avoids the search in most projects, and works under Yarn PnP, which has no `node_modules`.
+  // This avoids the search in most projects, and works under Yarn PnP, which has no `node_modules`. There a
+  // bundle therefore finds the package only under one of these names.
   for (const name of ['hearsay', SCOPED_NAME]) {
     for (const file of origins()) {
       const root = attempt(() => dirname(Module.createRequire(file).resolve(`${name}/package.json`)))

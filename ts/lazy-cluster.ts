@@ -22,7 +22,12 @@ export interface LazyCluster<S extends SchemaShape = NoSchema> {
    * @throws The errors of `Cluster.start`, or `ERR_HEARSAY_STOPPED` during `next build`.
    */
   (): Promise<Cluster<S>>
-  /** Leaves the cluster if the member has started. The next use starts a new member. */
+  /**
+   * Leaves the cluster if the member has started. The next use starts a new member.
+   *
+   * Subscriptions, open documents and instrumentation move to that member. An aedes broker and a NestJS
+   * server do not, so close them first.
+   */
   leave(): Promise<void>
 }
 
@@ -225,6 +230,12 @@ function checkAgainstRunningMember(options: ClusterOptions): void {
  * All calls in a process share one member, also across bundles and hot reloads. Without `options` it is
  * configured by `HEARSAY_SEEDS` and the other environment variables. It does not keep the process alive, and
  * leaves the cluster when the process exits.
+ *
+ * While the member starts, each integration queues up to 10,000 calls, and rejects further ones with
+ * `ERR_HEARSAY_BUSY`. If the start fails while a subscription waits, it is retried every 5 s.
+ *
+ * The first bundle that opens a cache supplies its `load`. Namespaces compare codecs by identity, so share
+ * your own codecs between bundles through `globalThis`.
  *
  * @throws `ERR_HEARSAY_OPTION` if the member is already running with another `cluster` label, or without the
  * `bind`, `seeds` or `keys` of `options`.

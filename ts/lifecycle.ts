@@ -26,8 +26,9 @@ import { awaitArrivingState } from './members/arriving-state.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
 import { logEvent } from './members/log-records.js'
-import { isLocalAddress, isRemoteSeedReason, loopbackRejection } from './members/loopback.js'
+import { isLocalAddress, loopbackRejection } from './members/loopback.js'
 import { PortSharing } from './members/port-sharing.js'
+import { TurnLimit } from './messages/pacing.js'
 import { READS_STREAMS } from './messages/transport.js'
 import { binding, type NativeCluster } from './native.js'
 import type { Metrics } from './operation/metrics/metrics.js'
@@ -51,6 +52,7 @@ export class Lifecycle implements ComponentHost {
   readonly #options: CheckedOptions
   readonly #lifetime: Lifetime
   readonly #portSharing = new PortSharing()
+  readonly #turn = new TurnLimit()
   readonly #stopped = deferred<void>()
   /** The seeds that `start` has found to be on other machines, while this member is on loopback. */
   readonly #remoteSeeds = new Set<string>()
@@ -78,7 +80,7 @@ export class Lifecycle implements ComponentHost {
     this.#options = options
     const native = { ...nativeOptions(options), readsStreams: READS_STREAMS }
     this.native = callAddon(binding(), (addon) =>
-      addon.NativeCluster.start(native, () => outsideTrace(this.#drainEvents)),
+      addon.NativeCluster.start(native, () => outsideTrace(this.#wake)),
     )
     this.#lifetime = new Lifetime(Boolean(options.storage), () => this.#releaseAfterStop(stoppedError()))
     this.components = new Components(cluster, options, this)
@@ -310,7 +312,13 @@ export class Lifecycle implements ComponentHost {
 
   readonly #answerPing = (): void => this.components.peerView.handlePing()
 
-  /** Handles the events and messages that the addon has queued. The addon calls it once per burst. */
+  /** The addon calls this once per burst. Node.js makes up to 1,000 such calls in one turn of the event loop. */
+  readonly #wake = (): void => {
+    if (this.#turn.hasTime()) this.#drainEvents()
+    else setImmediate(this.#drainEvents)
+  }
+
+  /** Handles the events and messages that the addon has queued. */
   readonly #drainEvents = (): void => {
     const { events, more } = drain(this.native)
     if (more) setImmediate(this.#drainEvents)
@@ -360,11 +368,7 @@ export class Lifecycle implements ComponentHost {
   /** Passes an event to the component that it concerns. */
   #dispatchEvent(event: NativeEvent) {
     const { announcer, health, joining, locks, log, router } = this.components
-    if (
-      event.type === 'seedFailed' &&
-      this.#pendingStartStep !== undefined &&
-      isRemoteSeedReason(event.reason)
-    )
+    if (event.type === 'seedFailed' && this.#pendingStartStep !== undefined && event.isBeyondLoopback)
       this.#remoteSeeds.add(event.seed)
     switch (event.type) {
       case 'lagged':
@@ -378,7 +382,7 @@ export class Lifecycle implements ComponentHost {
       case 'started':
         return this.#handleStarted()
       case 'startFailed':
-        return this.#releaseAfterStop(startFailure(event, this.#options))
+        return this.#releaseAfterStop(startFailure(event))
       case 'joinEnded':
         // A join that needs no network can finish before the `started` event.
         if (this.#phase === 'starting') this.#firstJoin = Promise.resolve()
@@ -402,6 +406,10 @@ export class Lifecycle implements ComponentHost {
         this.#storageFailure = event.failure
         if (event.failure !== '') announcer.report(new HearsayError('ERR_HEARSAY_STORAGE', event.failure))
         return health.update()
+      case 'stopped':
+        // A listener of this batch may exit the process, whose exit handler must not wait for this event again.
+        internalsOf(this.#cluster).native = undefined
+        return
       case 'problems':
         return health.update()
       default:

@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  PREVIOUS_RELEASE: f6dd593aaec84071769d82478635fb5237cdcdf1
+  PREVIOUS_RELEASE: ae346f84cffd53cb7abdaab4580edd9dc34b0e01
 
 jobs:
   advisories:
@@ -177,6 +177,7 @@ jobs:
           - messages --seeds 10000
           - atomic --seeds 3000
           - atomic --manual --seeds 3000
+          - progress --seeds 1800
           - meetings --seeds 3000
           - merges --seeds 3000
           - locks --seeds 10000

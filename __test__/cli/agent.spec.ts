@@ -107,6 +107,14 @@ test('an agent trims the line ending of both tokens, and warns about variables t
   t.notRegex((await hearsay(['members'], { ...reader, HEARSAY_TOKEN: 'SECRET\nx' })).stderr, /SECRET/)
 })
 
+test('an agent that cannot start still warns of the variables that it does not read', async (t) => {
+  const args = ['agent', '--bind', '0.0.0.0:0', '--http', '127.0.0.1:0']
+  const { stdout, stderr } = await hearsay(args, { HEARSAY_KEYS: 'SECRET' })
+  t.regex(stdout, /^.* does not read this variable: use the flag variable=HEARSAY_KEYS flag=--keys-file\n$/)
+  t.regex(stderr, /keys is needed.*--keys-file for an agent, which does not read that variable/)
+  t.is((await hearsay(args)).stdout, '')
+})
+
 test('an agent prints joins, leaves and deaths at its default log level', async (t) => {
   const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0'])
   t.teardown(() => void agent.process.kill())
@@ -219,4 +227,12 @@ test('an agent with keys needs a token, and does not join without one', async (t
     t.regex(stderr, message)
   }
   t.is(a.members({ liveness: 'all' }).length, 1)
+})
+
+test('an agent whose HTTP port is taken says how to choose another', async (t) => {
+  await using member = await Cluster.start()
+  const { host } = new URL((await member.listen({ port: 0 })).url)
+  const { code, stderr } = await hearsay(['agent', '--bind', '127.0.0.1:0', '--http', host])
+  t.is(code, 1)
+  t.regex(stderr, /EADDRINUSE.*; choose another port with --http/)
 })

@@ -55,7 +55,7 @@ test('--help lists every command, and each command has its own help', async (t) 
     ([, name]) => name as string,
   )
   const wanted =
-    'playground agent members info health monitor event query ring join leave force-leave recover bootstrap-locks lock locks keygen version doctor simulate'.split(
+    'playground agent members jobs rosters info health monitor event query ring join leave force-leave recover bootstrap-locks lock locks keygen version doctor simulate'.split(
       ' ',
     )
   const pairs = ['watch members', 'kv default', 'kv get', 'kv set', 'kv delete', 'kv list', 'kv watch']
@@ -72,15 +72,23 @@ test('--help lists every command, and each command has its own help', async (t) 
   t.regex(own.stdout, /^Usage: hearsay members .*\n[\s\S]*--status STATE[\s\S]*--http URL[\s\S]*--json/)
 })
 
+test('the table of commands in the manual is that of the help; HEARSAY_UPDATE=1 writes it', async (t) => {
+  const page = new URL('../../docs/reference/cli.md', import.meta.url)
+  const commands = (await Promise.all(COMMAND_GROUPS.map(([, load]) => load()))).flat()
+  const rows = commands.map(({ name, summary }) => `| \`${name}\` | ${summary} |\n`)
+  const table = `\n| command | what it does |\n|---|---|\n${rows.join('')}\n`
+  const current = readFileSync(page, 'utf8').replace(/(?<=<!-- commands -->\n).*?(?=<!--)/s, () => table)
+  if (process.env.HEARSAY_UPDATE) writeFileSync(page, current)
+  t.true(readFileSync(page, 'utf8').includes(table))
+})
+
 test('the help texts use the terms of the documentation and mention only existing options', async (t) => {
-  const manual = readFileSync(new URL('../../docs/reference/cli.md', import.meta.url), 'utf8')
   for (const [, load] of COMMAND_GROUPS) {
     for (const { name, summary, details = '', options = {}, usage = '' } of await load()) {
       const text = [summary, details, ...Object.values(options).map(({ help }) => help)].join('\n')
       t.notRegex(text, /\bseals?\b|\bface\b|\bsteer/, name)
       t.notRegex(summary, /^the same\b/, name)
       t.regex(summary, /^[a-z]+s /, name)
-      t.true(manual.includes(name.split(' ')[0] as string), name)
       for (const [, option = ''] of usage.matchAll(/--([a-z-]+)/g))
         t.true(option in options, `${name} --${option}`)
     }

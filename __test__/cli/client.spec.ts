@@ -4,12 +4,15 @@ import type { AddressInfo, Socket } from 'node:net'
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { Client } from '../../ts/cli/client.js'
+import { version } from '../../ts/common/version.js'
 import { until } from '../support/until.js'
 
-test('the client does not reuse idle connections, which a busy member may close', async (t) => {
+test('the client sends a User-Agent, and does not reuse idle connections, which a busy member may close', async (t) => {
   let [probes, reused] = [0, 0]
   const used = new WeakSet<Socket>()
-  const server = createServer(async ({ socket, url }, response) => {
+  const agents = new Set<string | undefined>()
+  const server = createServer(async ({ socket, url, headers }, response) => {
+    agents.add(headers['user-agent'])
     // The first request takes so long that the client sends health probes, whose connections count too.
     if (url === '/healthz') probes++
     else await until(() => probes >= 2)
@@ -27,4 +30,5 @@ test('the client does not reuse idle connections, which a busy member may close'
     await setImmediate()
   }
   t.is(reused, 0)
+  t.deepEqual([...agents], [`hearsay/${version()}`])
 })

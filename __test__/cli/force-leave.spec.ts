@@ -35,7 +35,7 @@ test.serial('in a partition, every way to remove a voter warns of a second lock 
   await split()
   for (const { message, remedy } of deaths(first)) {
     t.regex(message, /3 members vanished together, possibly in a partition/)
-    t.regex(remedy, /^Restore the network first.*two holders: hearsay force-leave m\d$/)
+    t.regex(remedy, /^Restore the network first.*two holders: hearsay force-leave --yes m\d$/)
   }
   t.regex((await hearsay(['members'], env)).stderr, /partition.*\n.*two holders: hearsay force-leave/)
   t.regex((await hearsay(['force-leave', '--help'])).stdout, /two\s+holders/)
@@ -51,7 +51,11 @@ test.serial('in a partition, every way to remove a voter warns of a second lock 
   t.is(refused.code, 1)
   t.regex(refused.stderr, /two holders\n.*nothing was changed.*--yes/)
   t.is(first.member('m3')?.liveness, 'dead')
-  const script = await hearsay(['force-leave', 'm3', '--yes'], env)
+  const printed =
+    deaths(first)
+      .find(({ member }) => member === 'm3')
+      ?.remedy.split(': hearsay ')[1] ?? ''
+  const script = await hearsay(printed.split(' '), env)
   t.like(script, { code: 0, stdout: 'm3 is marked as left\n' })
   t.regex(script.stderr, /^warning: no member saw m3 exit.*two holders\n$/)
   t.is(lockWarnings().length, 2, 'the function logs each removal')

@@ -140,7 +140,8 @@ test('a syntax error in --config names the usual causes, and does not quote the 
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const file = join(directory, 'file')
   for (const [text, message] of [
-    ['{\r\n"name": "a",\r\n}', /not valid JSON.*trailing commas/],
+    ['{\r\n"name": "a",\r\n}', /: line 3: the file is not valid JSON.*trailing commas/],
+    [Buffer.from('{\n"name": "café"\n}', 'latin1'), /: line 2: .*save it as UTF-8/],
     ['{ "keys": [SECRET] }', /^(?!.*SECRET).*not valid JSON.*double quotes/],
     ['{ "storage": { "path": "C:\\data" } }', /not valid JSON.*write each backslash twice/],
     ['{ "storage": { "path": "C:\\temp" } }', /control character; write each backslash twice/],

@@ -74,3 +74,15 @@ test('a 404 response suggests that the member runs an older release', async (t) 
     'hearsay: no such path: /v1/default/a; the member runs an older release, or the path in --http is wrong\n',
   )
 })
+
+test('an import names the line of a rejected entry, by its reason or by the message of 0.2.0', async (t) => {
+  const reason = { is: 'rejected-entry', index: 1, cause: 'no good' }
+  for (const error of [{ message: 'reworded', reason }, { message: 'entries[1]: no good' }]) {
+    const { server, http } = await served((_, response) => {
+      response.writeHead(400).end(JSON.stringify({ error: { code: 'ERR_HEARSAY_KEY', ...error } }))
+    })
+    t.teardown(() => close(server))
+    const told = await hearsay(['kv', 'import', '-'], http, '{"key":"a","value":1}\n{"key":"b","value":2}\n')
+    t.like(told, { code: 1, stderr: 'hearsay: line 2: no good. Nothing was written.\n' })
+  }
+})

@@ -39,7 +39,7 @@ test('records are read in common encodings and layouts, at any chunk size', asyn
 test('an error names the line or the encoding, and does not quote the file', async (t) => {
   const start = `${lines[0]}\r\n\r\n`
   const notLines =
-    'line 3: expected one whole JSON object on each line (JSON Lines), without comments, trailing commas or NaN'
+    'line 3: expected one whole JSON object on each line (JSON Lines), without comments, trailing commas or NaN. Convert indented objects with: jq -c . FILE'
   for (const [content, message] of [
     [`${start}{"key":"a",}`, notLines],
     [`${start}{"key":"a"\n${lines[1]}\n`, notLines],
@@ -47,7 +47,15 @@ test('an error names the line or the encoding, and does not quote the file', asy
     [`${start}# flags\n${lines[1]}`, notLines],
     [`${start}[${lines[1]}]`, notLines],
     [`[${lines[1]},`, /begins an array, but is not valid JSON/],
-    [Buffer.from('{"key":"größe"}', 'latin1'), /save it as UTF-8/],
+    [`\r\n[\r\n{"key":"a",}\r\n]`, /^line 3: the file begins an array/],
+    ['[\nx JSON at position 2', /^the file begins an array/],
+    [Buffer.from('{"key":"größe"}', 'latin1'), /^line 1: .*save it as UTF-8/],
+    [
+      Buffer.concat([Buffer.from('{"a":"\ufffd"}\r\r\n'), Buffer.from('{}é\n{}', 'latin1')]),
+      /^line 3: .*UTF-8/,
+    ],
+    [Buffer.from('\n[\n"größe"]', 'latin1'), /^line 3: .*save it as UTF-8/],
+    [Buffer.from('\ufeff{}\n"\ud800"\n{}', 'utf16le'), /^line 2: .*save it as UTF-8/],
     [Buffer.from(start, 'utf16le'), /save it as UTF-8/],
     [Buffer.from('1f8b0800', 'hex'), /compressed/],
     [Buffer.from('fffe00007b000000', 'hex'), /save it as UTF-8/],

@@ -1,10 +1,13 @@
+import { execFileSync } from 'node:child_process'
 import test from 'ava'
+import { flagForShell } from '../../ts/common/plain.js'
 import type { Cluster, Roster } from '../../ts/index.js'
 import { hostOf, State } from '../../ts/state/state.js'
 import { SPACES } from '../../ts/state/watchers.js'
 import { commandsOn } from '../support/backups.js'
 import { gate } from '../support/gate.js'
 import { ownerTable, summaryOf, untilSettled, withStorage } from '../support/roster.js'
+import { unix } from '../support/signals.js'
 import { createSteadyCluster, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 import { settleVoters } from '../support/voters.js'
@@ -39,7 +42,12 @@ test.serial('ring --roster shows a roster, removes a member and forgets it', asy
   t.regex((await ring('key')).stdout, /OWNER +NEXT OWNER\n1 +m[01] +m0\n2 +m[01] *\n$/)
   copied.open()
   await untilSettled([a, b], 'm0')
-  t.is((await ring('--forget', 'm1')).code, 0)
+  const { message } = await t.throwsAsync(b.join(nothing))
+  t.is((await run(message.split('run: hearsay ')[1]?.split(' ') ?? [])).code, 0)
+  t.deepEqual(
+    ["it's", '-a', 'a'.repeat(200)].map((name) => flagForShell('forget', name)),
+    ["--forget 'it'\\''s'", "--forget='-a'", `--forget ${'a'.repeat(200)}`],
+  )
   await t.notThrowsAsync(b.join(nothing))
 
   for (const [words, code, message] of [
@@ -107,3 +115,21 @@ test.serial(
     t.deepEqual(ownerTable(m1.roster('users')), table)
   },
 )
+
+unix('the remedy for a missing member works as printed, whatever the names', async (t) => {
+  const options = withStorage(t)
+  await using tc = await createSteadyCluster(3, (i) => ({ ...options(i), name: `db ${i}` }))
+  await settleVoters(tc.clusters)
+  const [first, second] = tc.clusters as [Cluster, Cluster]
+  const rosters = [first, second].map((cluster) => cluster.roster("-a user's $rows")) as [Roster, Roster]
+  for (const roster of rosters) await roster.join(nothing)
+  await untilSettled(rosters, 'db 0 db 1')
+  await second.leave()
+  const remedy = () => first.health().problems.find(({ code }) => code === 'roster-member-missing')?.remedy
+  await until(remedy)
+  const script = `printf '%s\\n' ${remedy()?.split(': hearsay ')[1]}`
+  const words = execFileSync('sh', ['-c', script], { encoding: 'utf8' }).trimEnd().split('\n')
+  t.is((await (await commandsOn(first))(words)).code, 0)
+  await untilSettled([rosters[0]], 'db 0')
+  t.is(remedy(), undefined)
+})

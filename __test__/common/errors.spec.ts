@@ -1,7 +1,16 @@
 import { readFileSync } from 'node:fs'
 import { runInNewContext } from 'node:vm'
 import test from 'ava'
-import { AbortError, fromNative, HearsayError, messageOf, throwIfAborted } from '../../ts/common/errors.js'
+import {
+  AbortError,
+  copyWithCurrentStack,
+  fromNative,
+  HearsayError,
+  messageOf,
+  throwIfAborted,
+} from '../../ts/common/errors.js'
+import { perProcess } from '../../ts/common/per-process.js'
+import { reasonOf, withReason } from '../../ts/common/reasons.js'
 import { Cluster } from '../../ts/index.js'
 
 test('HearsayError has a code and a cause', (t) => {
@@ -91,4 +100,14 @@ test('the stack trace of a rejected call includes the awaiting line', async (t) 
     const error = await t.throwsAsync(call(cluster), undefined, name)
     t.regex(error?.stack ?? '', new RegExp(`async \\S*${name} .*errors\\.spec`), `${name}: ${error?.stack}`)
   }
+})
+
+test('a reason is invisible to users, and survives a copy of the error and of the library', (t) => {
+  const create = () => new HearsayError('ERR_HEARSAY_TIMEOUT', 'no')
+  const copy = copyWithCurrentStack(withReason(create(), { is: 'lock-held' })) as HearsayError
+  t.deepEqual(Reflect.ownKeys(copy).sort(), Reflect.ownKeys(create()).sort())
+  t.deepEqual(reasonOf(copy), { is: 'lock-held' })
+  // Another copy of the library finds the same table.
+  t.deepEqual(perProcess('reasons', () => new WeakMap()).get(copy), { is: 'lock-held' })
+  t.is(reasonOf('no'), undefined)
 })

@@ -41,3 +41,33 @@ test('a worker that inherits a shared port counts as the seed at that port', asy
   await until(() => isListening(bind))
   t.is(await other.lock('job', () => 'granted', wait), 'granted')
 })
+
+const keys = (fill: number): Buffer[] => [Buffer.alloc(32, fill)]
+
+for (const [what, ofStranger, ofMembers, cause] of [
+  ['another label', { cluster: 'blue' }, {}, 'runs with another `cluster` label'],
+  ['other keys', { keys: keys(1) }, { keys: keys(2) }, 'rejects this member: it has other `keys`'],
+] as const) {
+  test(`the first lock names a seed with ${what}, and is granted once that seed is removed`, async (t) => {
+    await using stranger = await Cluster.start({ ...ofStranger, logger: {} })
+    const own = [await freeAddress(), await freeAddress()]
+    let seeds = own
+    const start = (bind: string) => startSteadyMember({ ...ofMembers, bind, seeds: () => seeds, logger: {} })
+    await using first = await startSteadyMember({ ...ofMembers, bind: own[0], logger: {} })
+    seeds = [...own, stranger.self.address]
+    await using second = await start(own[1] as string)
+    await first.waitFor({ members: 2, ...wait })
+    let refusal = ''
+    await until(async () => {
+      refusal = await second
+        .lock('job', () => 'granted', { timeoutMs: 2_000 })
+        .catch(({ message }) => message)
+      return refusal === 'granted' || refusal.includes(`${stranger.self.address} (${cause}`)
+    })
+    t.regex(refusal, /; remove them from seeds, or correct these options/)
+    await second.leave()
+    seeds = own
+    await using restarted = await start(own[1] as string)
+    t.is(await restarted.lock('job', () => 'granted', wait), 'granted')
+  })
+}

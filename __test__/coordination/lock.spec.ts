@@ -205,6 +205,22 @@ test('a call whose member lacks the writes of an earlier holder asks again, unti
   await t.throwsAsync(hasty, { code: 'ERR_HEARSAY_TIMEOUT', message: /writes of an earlier holder/ })
 })
 
+test('a call names limits.valueBytesMax if an earlier holder wrote a larger value', async (t) => {
+  await using members = await createSteadyCluster(2, (index) =>
+    index === 1 ? { limits: { valueBytesMax: 1_024 } } : {},
+  )
+  const [writer, small] = members.clusters as [Cluster, Cluster]
+  await settleVoters(members.clusters)
+  const read = (): Promise<unknown> => small.lock('doc', () => small.state.get('doc'), { timeoutMs })
+  await writer.lock('doc', () => writer.state.set('doc', 'x'.repeat(200_000)), { timeoutMs })
+  await t.throwsAsync(read, {
+    code: 'ERR_HEARSAY_VALUE',
+    message: /limits\.valueBytesMax of this member \(1024 bytes\)/,
+  })
+  await writer.lock('doc', () => writer.state.set('doc', 'short'), { timeoutMs })
+  t.is(await read(), 'short')
+})
+
 for (const resyncs of [true, false]) {
   const title = resyncs ? 'keeps no lock' : 'stops waiting for the state'
   test(`a call that is aborted at any moment after a grant that it cannot use ${title}`, async (t) => {

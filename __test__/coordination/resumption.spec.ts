@@ -84,17 +84,16 @@ test('health names the voter whose directory is missing, and a command that work
     return waits.length === 1 && waits[0]?.member === 'web-10'
   })
   const command = waits[0]?.remedy.split(': hearsay ').at(-1) ?? ''
-  t.is(command, 'force-leave web-10')
+  t.is(command, 'force-leave --yes web-10')
   const refusal = (): Promise<string> =>
     first.lock('job', () => t.fail('granted'), { timeoutMs: 200 }).catch(({ message }) => message)
-  await until(async () => /last voters: web-10;.*`hearsay force-leave web-10`$/.test(await refusal()))
+  await until(async () => /last voters: web-10;.*`hearsay force-leave --yes web-10`$/.test(await refusal()))
   await until(() => forceLeaveWarning(first, 'web-10')?.endsWith('two holders'))
   t.is(forceLeaveWarning(first, 'web-1'), null)
   t.regex(waits[0]?.remedy ?? '', /a copy or a restored backup does not count/)
 
   const env = { HEARSAY_HTTP: (await first.listen({ port: 0 })).url }
-  // On a terminal, the command asks for this confirmation.
-  const { code, stderr } = await hearsay([...command.split(' '), '--yes'], env)
+  const { code, stderr } = await hearsay(command.split(' '), env)
   t.is(code, 0, stderr)
   t.is(await first.lock('job', () => 'granted', wait), 'granted')
 })
@@ -127,7 +126,7 @@ test('a repeated manual bootstrap does not override a missing directory', async 
   const env = { HEARSAY_HTTP: (await first.listen({ port: 0 })).url }
   const repeated = await hearsay(['bootstrap-locks'], env)
   t.is(repeated.code, 1)
-  t.regex(repeated.stderr, /last voters: web-10;.*`hearsay force-leave web-10`/)
+  t.regex(repeated.stderr, /last voters: web-10;.*`hearsay force-leave --yes web-10`/)
   // Only a rejection that does not wait can end a call without a deadline.
   await t.throwsAsync(first.bootstrapLocks({ timeoutMs: 2 ** 31 - 1 }), {
     code: 'ERR_HEARSAY_NO_QUORUM',

@@ -42,8 +42,9 @@ async function startStores(t: ExecutionContext, count: number, extra: ClusterOpt
 
 const readAll = (store: Store) => Promise.all(KEYS.map((key) => store.read(key)))
 const ONES = KEYS.map(() => 1)
-const missingText = (cluster: Cluster | undefined) =>
-  cluster?.health().problems.find(({ code }) => code === 'roster-member-missing')?.message
+const problemOf = (cluster: Cluster | undefined, code: string) =>
+  cluster?.health().problems.find((problem) => problem.code === code)
+const missingText = (cluster: Cluster | undefined) => problemOf(cluster, 'roster-member-missing')?.message
 
 test.serial('restarts change nothing in a roster, and need no quorum', async (t) => {
   const { tc, store, join, restart } = await startStores(t, 3)
@@ -51,6 +52,7 @@ test.serial('restarts change nothing in a roster, and need no quorum', async (t)
   for (const index of [0, 1]) {
     if (index === 0) await tc.clusters[index]?.leave()
     await restart(index, 'kept')
+    t.true(tc.clusters[index]?.health().ready)
     await join(index)
     t.deepEqual([store(index).roster.version, store(4).roster.version], [version, version])
   }
@@ -65,9 +67,11 @@ test.serial('restarts change nothing in a roster, and need no quorum', async (t)
 test.serial(
   'a member that returns with an empty directory serves no read until it has copied its data',
   async (t) => {
-    const { store, settled, restart, weakKeys } = await startStores(t, 4)
+    const { tc, store, settled, restart, weakKeys } = await startStores(t, 4)
     const table = ownerTable(store(0).roster)
+    const readiness = () => tc.clusters.map((cluster) => cluster.health().ready)
     await restart(3, 'empty')
+    t.deepEqual(readiness(), [true, true, true, false, true], 'before it joins')
     t.deepEqual(await readAll(store(0)), ONES, 'before it joins')
     const allowed = gate()
     await store(3).roster.join((change) => allowed.opened.then(() => store(3).fill(change)))
@@ -77,8 +81,16 @@ test.serial(
       table.map((owners) => owners.replace(/m3,|,m3/, '')),
     )
     t.deepEqual(await readAll(store(0)), ONES, 'while it copies')
+    t.deepEqual(readiness(), [true, true, true, false, true], 'while it copies')
+    t.like(problemOf(tc.clusters[0], 'roster-copy-lost'), {
+      severity: 'warning',
+      message:
+        "the roster 'users' has lost the data of m3, and the copy from the other owners is not complete",
+    })
     allowed.open()
     await settled('m0 m1 m2 m3')
+    t.false(readiness().includes(false))
+    t.is(problemOf(tc.clusters[0], 'roster-copy-lost'), undefined)
     t.deepEqual(ownerTable(store(0).roster), table)
     t.deepEqual(weakKeys(), [])
   },
@@ -154,6 +166,10 @@ test.serial('a change completes after a member that has filled was partitioned',
   const allowed = gate()
   await store(3).roster.join(() => allowed.opened)
   await until(() => filling() === 'm3')
+  t.true(
+    tc.clusters.every((cluster) => cluster.health().ready),
+    'a new member has lost no data',
+  )
   tc.isolate(2)
   await until(() => filling() === 'm2,m3')
   allowed.open()

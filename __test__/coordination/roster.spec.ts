@@ -1,17 +1,20 @@
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
+import { placementOf } from '../../ts/coordination/roster-placement.js'
 import {
   isRosterRecord,
   type RosterRecord,
   withMember,
   withoutMember,
 } from '../../ts/coordination/roster-record.js'
-import { type Cluster, HashRing, type Roster } from '../../ts/index.js'
+import { Cluster, HashRing, type Roster } from '../../ts/index.js'
+import { binding } from '../../ts/native.js'
 import { hostOf, State } from '../../ts/state/state.js'
 import { SPACES } from '../../ts/state/watchers.js'
 import { gate } from '../support/gate.js'
 import { KEYS, ownerTable, Store, summaryOf, untilSettled, withStorage } from '../support/roster.js'
+import { slowClock } from '../support/slow-clock.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, PATIENT, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
@@ -242,4 +245,69 @@ test('a member whose ID file is damaged fills again, and keeps its place', async
   await roster.join(({ current, next }) => seen.push(current.owners('k', 3), next.owners('k', 3)))
   await untilSettled([roster], 'a')
   t.deepEqual(seen, [[], ['a']])
+})
+
+test.serial(
+  'a fill is reported if it ignores its signal or runs for minutes, and its member stays ready',
+  async (t) => {
+    await using cluster = await startSteadyMember({ ...withStorage(t)(0), name: 'm0' })
+    const roster = cluster.roster('users')
+    const calls = [gate(), gate()]
+    let count = 0
+    const fill = () => calls[count++]?.opened
+    const stuck = () => problemOf(cluster, 'work-stuck')?.message
+    for (const weight of [1, 2]) await roster.join(fill, { weight })
+    await until(() => count === 1)
+    const skipMinute = slowClock(t)
+    skipMinute()
+    t.is(stuck(), undefined)
+    await roster.join(fill, { weight: 3 })
+    t.is(stuck(), undefined)
+    skipMinute()
+    t.is(stuck(), "the fill of the roster 'users' still runs 30 s after its signal was aborted")
+    calls[0]?.open()
+    await until(() => count === 2)
+    for (let minute = 0; minute < 5; minute++) {
+      t.is(stuck(), undefined)
+      skipMinute()
+    }
+    t.regex(stuck() ?? '', /has run for 5 minutes/)
+    t.like(cluster.health(), { healthy: true, ready: true })
+    calls[1]?.open()
+    await untilSettled([roster], 'm0')
+    t.is(stuck(), undefined)
+  },
+)
+
+test.serial('a lookup calls the addon only for several zones, and finds the same owners without it', (t) => {
+  const { prototype } = binding().NativeRing as unknown as {
+    prototype: { owners(...args: unknown[]): unknown }
+  }
+  const { owners } = prototype
+  let calls = 0
+  prototype.owners = function (...args) {
+    calls++
+    return owners.apply(this, args)
+  }
+  t.teardown(() => {
+    prototype.owners = owners
+  })
+  for (const zones of [[null], ['a'], ['a', null], ['a', 'b', 'c']]) {
+    const entries = [1, 2, 0.5, 1, 3].map((weight, i) => ({
+      ...entry(`m${i}`, weight),
+      zone: zones[i % zones.length] ?? null,
+    }))
+    const nodes = entries.map(({ name, weight, zone }) => ({ name, weight, zone }))
+    const expected = ownerTable(new HashRing(nodes, { zoneAware: true }))
+    calls = 0
+    t.deepEqual(ownerTable(placementOf(entries)), expected)
+    t.is(calls, zones.length > 1 ? KEYS.length : 0)
+  }
+})
+
+test('a change without a quorum names the roster, not its internal key', async (t) => {
+  await using alone = await Cluster.start({ bootstrapExpect: 3, logger: {} })
+  await t.throwsAsync(alone.roster('users').forget('m1', { timeoutMs: 1 }), {
+    message: /^update of the roster 'users' failed: /,
+  })
 })

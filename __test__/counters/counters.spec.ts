@@ -3,6 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
+import { COUNTERS_NAMESPACE_PREFIX, counterKeyOf } from '../../ts/common/counter-layout.js'
+import { writeBuffersOf } from '../../ts/common/write-buffers.js'
 import { ClusterCounters } from '../../ts/counters/counters.js'
 import { type Counters, counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
@@ -49,6 +51,43 @@ test('both sides of a partition count, the sums merge, and leave loses nothing',
     ['page/2', 5],
   ])
   t.throws(() => c.add('page/1'), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('the next holder of a lock sees the additions of the last holder', async (t) => {
+  await using members = await createSteadyCluster(3, defaults)
+  const sales = members.clusters.map(async (cluster) => {
+    const sold = counters(cluster, 'sold')
+    const sellOne = () => {
+      if (sold.get('concert') >= 60) return false
+      sold.add('concert')
+      return true
+    }
+    let count = 0
+    while (await cluster.lock('seats', sellOne, { timeoutMs })) count++
+    return count
+  })
+  t.is(
+    (await Promise.all(sales)).reduce((sum, count) => sum + count),
+    60,
+  )
+})
+
+test('a release writes the counters that changed under its lock, and no others', async (t) => {
+  await using members = await createSteadyCluster(1, defaults)
+  const cluster = members.clusters[0] as Cluster
+  const hits = counters(cluster, 'hits')
+  const written = () => cluster.namespace(`${COUNTERS_NAMESPACE_PREFIX}hits`).state.keys().map(counterKeyOf)
+  const held = await cluster.lock('seats', { timeoutMs })
+  // The rest runs in one turn, so the periodic flush cannot write, and the second grant is simulated.
+  hits.add('first')
+  void held.release()
+  t.deepEqual(written(), ['first'])
+  hits.add('before')
+  const grantedAt = performance.now()
+  for (const buffer of writeBuffersOf(cluster)) buffer.beginHold(grantedAt)
+  hits.add('second')
+  for (const buffer of writeBuffersOf(cluster)) buffer.flushSince(grantedAt)
+  t.deepEqual(written().sort(), ['first', 'second'])
 })
 
 test('concurrent deletes subtract once and keep later additions', async (t) => {

@@ -19,8 +19,8 @@ const LOCAL = { profile: 'local', failureDetector: { minStdDevMs: 5_000, patienc
 staggerTests()
 
 test('the manual documents exactly the existing problem codes', (t) => {
-  const source = readFileSync(new URL('../../ts/health/health.ts', import.meta.url), 'utf8')
-  const union = /type ProblemCode =([\s\S]*?)\n\n/.exec(source)?.[1] ?? ''
+  const source = readFileSync(new URL('../../ts/health/problem-codes.ts', import.meta.url), 'utf8')
+  const union = /type ProblemCode =([\s\S]*)/.exec(source)?.[1] ?? ''
   const codes = [...union.matchAll(/'([\w-]+)'/g)].map(([, code]) => code)
   const manual = readFileSync(new URL('../../docs/reference/problems.md', import.meta.url), 'utf8')
   const lines = [...manual.matchAll(/^\| `([\w-]+)` \|/gm)].map(([, code]) => code)

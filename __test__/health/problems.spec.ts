@@ -4,6 +4,7 @@ import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { addProbe } from '../../ts/health/probes.js'
 import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
+import { internalsOf } from '../../ts/internals.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -51,7 +52,7 @@ test('after a crash, the command line shows the dead member, the time of death a
     health.stdout.includes(`member-dead: ${name} at ${address} has been dead since ${day}`),
     health.stdout,
   )
-  const command = `hearsay force-leave 'b'\\''s; $(x)'`
+  const command = `hearsay force-leave --yes 'b'\\''s; $(x)'`
   t.true(health.stdout.includes(command), health.stdout)
   const members = await hearsay(['members'], env)
   t.regex(members.stdout, new RegExp(`SINCE[^]*dead +- +${day} \\d\\d:\\d\\d:\\d\\d UTC`))
@@ -279,14 +280,35 @@ test('limit-reached names the limit that has rejected a call', async (t) => {
   })
 })
 
+/** Makes the addon report one error with one fact. */
+function reportFinding(cluster: Cluster, code: ProblemCode, detail: string, fact: [string, number]): void {
+  const count = (n: number): Buffer => Buffer.from(Uint32Array.of(n).buffer)
+  const text = (value: string): Buffer => Buffer.concat([count(value.length), Buffer.from(value)])
+  const finding = [text(code), Buffer.of(1), text(''), text(''), text(detail), text('')]
+  const facts = [count(1), text(fact[0]), Buffer.from(Float64Array.of(fact[1]).buffer)]
+  nativeOf(cluster).health = () => Buffer.concat([Buffer.of(1, 1), count(1), ...finding, ...facts])
+}
+
+test('clock-off is emitted again when its direction changes, and explains a timeout of spread', async (t) => {
+  await using cluster = await Cluster.start({ logger: {} })
+  cluster.state.set('key', 1)
+  const spread = () => cluster.state.spread('key', { others: 1, timeoutMs: 1 })
+  for (const [aheadMs, message, advice] of [
+    [60_000, /60 s ahead of/, /will keep replicating/],
+    [-60_000, /60 s behind/, /may have lost to an earlier one, because the wall clock is 60 s behind/],
+  ] as const) {
+    const emitted = problemEvent(cluster, 'clock-off')
+    reportFinding(cluster, 'clock-off', '', ['aheadMs', aheadMs])
+    internalsOf(cluster).reachedLimits.onReached?.()
+    t.regex((await emitted).message, message)
+    await t.throwsAsync(spread(), { code: 'ERR_HEARSAY_TIMEOUT', message: advice })
+  }
+})
+
 test('an overload with unused bandwidth advises more CPU, not more bandwidth', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
   // A real overload takes 15 s of a starved CPU, so this is the addon's report of one.
-  const count = (n: number): Buffer => Buffer.from(Uint32Array.of(n).buffer)
-  const text = (value: string): Buffer => Buffer.concat([count(value.length), Buffer.from(value)])
-  const finding = [text('overload'), Buffer.of(1), text(''), text(''), text('cpu')]
-  const facts = [count(1), text('dropped'), Buffer.from(Float64Array.of(40).buffer)]
-  nativeOf(cluster).health = () => Buffer.concat([Buffer.of(1, 1), count(1), ...finding, ...facts])
+  reportFinding(cluster, 'overload', 'cpu', ['dropped', 40])
   const { message, remedy } = await problem(cluster, 'overload')
   t.regex(message, /cannot keep up.* 40 messages/)
   t.regex(remedy, /CPU/)

@@ -449,6 +449,76 @@ for (const [name, load] of Object.entries(LOADERS)) {
   })
 }
 
+function addTitle(document: Doc): Doc {
+  if (document.getText('title').length === 0) document.getText('title').insert(0, 'Untitled')
+  return document
+}
+
+function replaceTitle(document: Doc): Doc {
+  document.getText('title').delete(0, document.getText('title').length)
+  return addTitle(document)
+}
+
+function loaded(state: Uint8Array, document = new Doc()): Doc {
+  applyUpdate(document, state)
+  return document
+}
+
+/** The ways in which an application's hook can load a stored update, and edit it. */
+const EDITING_LOADERS: Record<string, (document: Doc, state: Uint8Array) => unknown> = {
+  'adds a title': (document, state) => void addTitle(loaded(state, document)),
+  'replaces the title': (document, state) => replaceTitle(loaded(state, document)),
+  'adds a title in the transaction that loads': (document, state) =>
+    void document.transact(() => addTitle(loaded(state, document))),
+  'merges a title'(document, state) {
+    if (loaded(state, document).getText('title').length === 0)
+      applyUpdate(document, encodeStateAsUpdate(addTitle(new Doc())))
+  },
+  'adds a title to its own document': (_, state) => addTitle(loaded(state)),
+  'replaces the title in its own document': (_, state) => replaceTitle(loaded(state)),
+  'applies an edited copy': (document, state) =>
+    applyUpdate(document, encodeStateAsUpdate(replaceTitle(loaded(state)))),
+}
+
+for (const [name, load] of Object.entries(EDITING_LOADERS)) {
+  test(`a save repeats no edit of a load hook that ${name}, and keeps the changes of another server`, async (t) => {
+    const database = new Database()
+    database.state = stateWith('Tx')
+    database.onLoadDocument = async ({ document }) => load(document, database.state as Uint8Array) as never
+    const { connection, suspectPeer } = await openBesidePeer(t, database)
+    const stored = (): Doc => loaded(database.state as Uint8Array)
+    const saved = (): string[] => [sorted(storedText(database)), stored().getText('title').toString()]
+    suspectPeer()
+    await write(connection, 'a')
+    flushStores(connection.instance)
+    await until(() => database.times > 0)
+    t.deepEqual(saved(), ['Tax', 'Untitled'])
+
+    const other = stored()
+    other.getText('t').delete(1, 1)
+    other.getText('t').insert(0, 'b')
+    database.state = encodeStateAsUpdate(other)
+    await write(connection, 'c')
+    await connection.disconnect()
+    t.deepEqual(saved(), ['Tabc', 'Untitled'])
+  })
+}
+
+test('a save keeps a stored deletion, although the load hook merges a default', async (t) => {
+  const database = new Database()
+  database.state = stateWith('Tx')
+  database.onLoadDocument = async ({ document }) =>
+    void EDITING_LOADERS['merges a title']?.(document, database.state as Uint8Array)
+  const { connection, suspectPeer } = await openBesidePeer(t, database)
+  suspectPeer()
+  const other = loaded(database.state)
+  other.getText('t').delete(1, 1)
+  database.state = encodeStateAsUpdate(other)
+  await write(connection, 'a')
+  await connection.disconnect()
+  t.deepEqual([storedText(database), loaded(database.state).getText('title').toString()], ['Ta', 'Untitled'])
+})
+
 test('a save reads the database only after a failure, and continues if that read fails', async (t) => {
   for (const hasFailure of [false, true]) {
     const database = new Database()

@@ -4,6 +4,7 @@ import fastifyRateLimit from '@fastify/rate-limit'
 import * as hocuspocus from '@hocuspocus/server'
 import { NestFactory } from '@nestjs/core'
 import test from 'ava'
+import { rateLimit } from 'express-rate-limit'
 import Fastify from 'fastify'
 import Keyv6 from 'keyv6'
 import { cache, KeyvStore, nextUseCacheHandler } from '../../ts/cache/index.js'
@@ -147,6 +148,20 @@ test('a limiter with an invalid window fails each request with an error that nam
     await t.throwsAsync(auth.increment('a', invalid), optionError('rateLimit.window'))
     timeWindow = invalid
     t.regex((await app.inject('/')).json().message, /^timeWindow must be/)
+  }
+})
+
+test('express-rate-limit does not start with an invalid window or limit, and starts once they are corrected', async (t) => {
+  const store = new HearsayStore(cluster, PATIENT)
+  const create = (options: object) =>
+    rateLimit({ store, validate: false, logger: { error() {}, warn() {} }, ...options } as never)
+  t.throws(() => create({ windowMs: Number.NaN }), optionError('windowMs'))
+  t.throws(() => create({ limit: Number.NaN }), optionError('limit'))
+  for (const options of [{ windowMs: undefined }, { windowMs: '60000', limit: () => 5 }]) {
+    const limiter = create(options)
+    await store.increment('corrected')
+    await limiter.resetKey('corrected')
+    t.is(await store.get('corrected'), undefined)
   }
 })
 

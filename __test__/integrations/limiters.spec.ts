@@ -228,34 +228,46 @@ test('a delete unlocks a user even on a server that has no count and skips the o
   }
 })
 
-test('limiters without a prefix count separately by window, and keep their counts if the limit changes', async (t) => {
+test('limiters without a prefix share a count only if window and limit are equal, and a prefix keeps it', async (t) => {
   await using tc = await createSteadyCluster(1)
   const [cluster] = tc.clusters as [Cluster]
   /** Each creates a limiter, and returns a function that counts a hit and resolves with the remaining ones. */
   const libraries = {
-    async express(windowMs: number, limit: number) {
-      const store = new HearsayStore(cluster)
+    async express(windowMs: number, limit: number, prefix?: string) {
+      const store = new HearsayStore(cluster, { prefix })
       store.init({ windowMs, limit })
       return async () => limit - (await store.increment('client')).totalHits
     },
-    async fastify(timeWindow: number, max: number) {
+    async fastify(timeWindow: number, max: number, prefix?: string) {
       const app = Fastify()
-      await app.register(fastifyRateLimit, { timeWindow, max, store: fastifyStore(cluster) })
+      await app.register(fastifyRateLimit, { timeWindow, max, store: fastifyStore(cluster, { prefix }) })
       app.get('/', async () => 'page')
       return async () => Number((await app.inject('/')).headers['x-ratelimit-remaining'])
     },
-    async flexible(windowMs: number, points: number) {
-      const limiter = new RateLimiterHearsay({ storeClient: cluster, points, duration: windowMs / 1_000 })
+    async fastifyRoute(timeWindow: number, max: number, prefix?: string) {
+      const app = Fastify()
+      await app.register(fastifyRateLimit, { global: false, store: fastifyStore(cluster, { prefix }) })
+      app.get('/', { config: { rateLimit: { timeWindow, max } } }, async () => 'page')
+      return async () => Number((await app.inject('/')).headers['x-ratelimit-remaining'])
+    },
+    async flexible(windowMs: number, points: number, keyPrefix?: string) {
+      const options = { points, duration: windowMs / 1_000, ...(keyPrefix && { keyPrefix }) }
+      const limiter = new RateLimiterHearsay({ storeClient: cluster, ...options })
       return async () => (await limiter.consume('client')).remainingPoints
     },
   }
   for (const [name, create] of Object.entries(libraries)) {
-    const [pages, logins, stricter] = [
-      await create(600_000, 100),
-      await create(900_000, 5),
-      await create(900_000, 3),
-    ]
-    t.deepEqual([await pages(), await logins(), await stricter(), await pages()], [99, 4, 1, 98], name)
+    const left: number[] = []
+    for (const [windowMs, limit, prefix] of [
+      [900_000, 100],
+      [900_000, 5],
+      [600_000, 5],
+      [900_000, 5],
+      [900_000, 5, 'login:'],
+      [900_000, 3, 'login:'],
+    ] as const)
+      left.push(await (await create(windowMs, limit, prefix))())
+    t.deepEqual(left, [99, 4, 4, 3, 4, 1], name)
   }
 })
 

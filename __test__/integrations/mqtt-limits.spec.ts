@@ -3,7 +3,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { Aedes } from 'aedes'
+import { Aedes, type AedesOptions } from 'aedes'
 import test, { type ExecutionContext } from 'ava'
 import mqtt, { connectAsync, type IClientOptions, type MqttClient } from 'mqtt'
 import type { Cluster } from '../../ts/index.js'
@@ -444,6 +444,81 @@ test.serial('the sweep of wills reads one page per turn of the event loop', asyn
     persistence.streamWill({ live: 1 }).forEach(({ clientId }) => void orphans.push(clientId))
   t.deepEqual([await mostPerTurn(reads, sweep), reads()], [1_000, 2_500])
   t.deepEqual(orphans.sort(), ['0', '1000', '1500', '2000', '500'])
+})
+
+test('a message without brokerId is dropped only if aedes could not convert its fields', async (t) => {
+  const [a, b] = await brokers(t)
+  const received = collect(b, 't')
+  const emitter = new HearsayEmitter(a.cluster)
+  const odd: object[] = [
+    { brokerCounter: { toString: 1 } },
+    { qos: { toString: 1 } },
+    { cmd: 'own', qos: { level: 1 } },
+  ]
+  for (const [index, fields] of odd.entries()) emitter.emit({ topic: 't', payload: `${index}`, ...fields })
+  await until(() => received.includes('2'))
+  t.deepEqual(received, ['2'])
+})
+
+/** Stores wills on these topics for a broker that has crashed, and starts a broker that looks for them. */
+async function sweepWills(t: ExecutionContext, topics: string[], options: AedesOptions = {}) {
+  const tc = await createTestCluster(1)
+  const cluster = tc.clusters[0] as Cluster
+  const crashed = new HearsayPersistence(cluster)
+  crashed.broker = { id: 'crashed' }
+  const mq = new HearsayEmitter(cluster)
+  const persistence = new HearsayPersistence(cluster)
+  const aedes = await Aedes.createBroker({ mq, persistence, heartbeatInterval: 10, ...options })
+  t.teardown(async () => {
+    aedes.close()
+    await tc[Symbol.asyncDispose]()
+  })
+  const errors: unknown[] = []
+  aedes.on('error' as never, (error: unknown) => errors.push(error))
+  // A stall makes sweeps overlap, so a will can be published twice.
+  const published = new Set<string>()
+  mq.on('#', ({ topic, payload, brokerId }, done) => {
+    if (payload === 'will') published.add(brokerId === aedes.id ? topic : `${topic} by ${brokerId}`)
+    done()
+  })
+  for (const topic of topics) await crashed.putWill({ id: topic }, { topic, payload: 'will' })
+  const left = async (): Promise<number> => (await crashed.streamWill().toArray()).length
+  return { aedes, errors, published, left }
+}
+
+test('a will that aedes rejects is deleted without an error, and the others are published', async (t) => {
+  const allowed = Array.from({ length: 20 }, (_, n) => `gone/${n}`)
+  const { errors, published, left } = await sweepWills(t, ['$SYS/x', 'a/'.repeat(101), ...allowed])
+  await until(async () => errors.length > 0 || (await left()) === 0)
+  t.deepEqual([errors, [...published].sort()], [[], allowed.sort()])
+})
+
+test('a will for which a hook fails is deleted without an error, and a hook rewrites a will once', async (t) => {
+  const topics = ['denied', 'throws', 'rejects', 'unrecorded', 'allowed']
+  const { errors, published, left } = await sweepWills(t, topics, {
+    authorizePublish(_, packet, done) {
+      const { topic } = packet
+      if (topic === 'throws') throw new TypeError('the client is null')
+      if (topic === 'rejects') return Promise.reject(new TypeError('the client is null'))
+      packet.topic = `tenant/${topic}`
+      return done(topic === 'denied' ? new Error('denied') : null)
+    },
+    published: ({ topic }, _, done) => done(topic === 'tenant/unrecorded' ? new Error('not JSON') : null),
+  })
+  await until(async () => errors.length > 0 || (await left()) === 0)
+  t.deepEqual([errors, [...published].sort()], [[], ['tenant/allowed', 'tenant/unrecorded']])
+})
+
+test('a broker that closes while it authorizes a will leaves the will to the others', async (t) => {
+  const answers: (() => void)[] = []
+  const { aedes, errors, left } = await sweepWills(t, ['gone'], {
+    authorizePublish: (_, __, done) => void answers.push(done),
+  })
+  await until(() => answers.length > 0)
+  await new Promise<void>((resolve) => aedes.close(resolve))
+  for (const answer of answers) answer()
+  await nextMilliseconds()
+  t.deepEqual([errors, await left()], [[], 1])
 })
 
 test('a broker that outlives its member emits no error when it looks for wills', async (t) => {

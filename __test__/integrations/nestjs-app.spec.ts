@@ -117,6 +117,14 @@ test('the factory of forRootAsync can return a lazyCluster, which leaves with th
   t.is(cluster, await lazy())
   await app.close()
   t.false(cluster.health().live)
+
+  // The next application gets a new member even if the leave reports lost writes.
+  const reloaded = await NestFactory.createApplicationContext(root({ imports }), QUIET)
+  const failing = reloaded.get(Cluster)
+  failing.leave = () => failing.stop().then(() => Promise.reject(new Error('writes are lost')))
+  await Promise.allSettled([reloaded.close()])
+  t.not(await lazy(), failing)
+  await lazy.leave()
 })
 
 /** Starts an application with an endless event stream and a shutdown hook. */

@@ -301,6 +301,20 @@ test('fetchSockets() splits a response that exceeds the message size limit', asy
   t.true(sockets.every(({ data }) => data.text.length === 2_000))
 })
 
+test('an event over the message size limit is encoded once, and again when it is emitted again', async (t) => {
+  await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 5_000 } })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [[near], [far]] = await Promise.all([server(t, a), server(t, b)])
+  await untilServerCount(2, near, far)
+  const received: string[] = []
+  far.on('large', (text) => received.push(text))
+  let encodings = 0
+  const large = { toJSON: () => `${++encodings}`.repeat(6_000) }
+  for (let i = 0; i < 2; i++) near.serverSideEmit('large', large)
+  await until(() => received.length === 2)
+  t.deepEqual([encodings, received.map((text) => text[0])], [2, ['1', '2']])
+})
+
 test('a client is recovered when its last packet came from a server without recovery', async (t) => {
   await using tc = await createSteadyCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]

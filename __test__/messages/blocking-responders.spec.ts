@@ -1,11 +1,15 @@
 import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
+import { afterPendingReads } from '../../ts/common/timers.js'
 import type { Cluster } from '../../ts/index.js'
 import { Dispatcher } from '../../ts/messages/dispatcher.js'
+import { TurnLimit } from '../../ts/messages/pacing.js'
+import { ReadPause } from '../../ts/messages/read-pause.js'
 import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const PATIENT = { timeoutMs: 60_000 }
+const ignore = (): void => {}
 const range = (length: number): number[] => Array.from({ length }, (_, n) => n)
 
 /** Blocks the event loop, by default for longer than a time slice. */
@@ -35,6 +39,17 @@ function spy(cluster: Cluster, method: 'answer' | 'answerRequest' | 'flushMessag
   Object.defineProperty(native, method, { value })
 }
 
+/** Counts the turns of the event loop until the result is disposed. */
+function countTurns(): { turns: number } & Disposable {
+  const tick = (): void => {
+    counter.turns++
+    next = setImmediate(tick)
+  }
+  let next = setImmediate(tick)
+  const counter = { turns: 0, [Symbol.dispose]: () => clearImmediate(next) }
+  return counter
+}
+
 for (const [kind, isAsync, options] of [
   ['a plain responder', false, {}],
   ['an async responder', true, {}],
@@ -42,7 +57,7 @@ for (const [kind, isAsync, options] of [
   ['a responder below its limit', true, { concurrency: 100 }],
   ['a responder with a queue', true, { concurrency: 1, queueMax: 100 }],
 ] as const) {
-  test.serial(`${kind} sends each answer before it blocks for the next request or query`, async (t) => {
+  test.serial(`${kind} sends its answer and yields before it blocks for the next call`, async (t) => {
     await using tc = await createSteadyCluster(2)
     const { caller, worker, burst } = await connect(tc.clusters)
     let [queued, sent] = [0, 0]
@@ -53,8 +68,11 @@ for (const [kind, isAsync, options] of [
       queued = 0
     })
     const sentBefore: number[] = []
+    const turns = new Set<number>()
+    using loop = countTurns()
     const work = (): void => {
       sentBefore.push(sent)
+      turns.add(loop.turns)
       block()
     }
     worker.respond('work', isAsync ? async () => work() : work, options)
@@ -66,6 +84,8 @@ for (const [kind, isAsync, options] of [
     block(100)
     for (const answers of queries) for await (const { error } of answers) t.falsy(error)
     t.deepEqual(sentBefore, range(8))
+    // The first call of each burst can share its turn with the call that resumes after it.
+    t.true(turns.size >= 6, `${turns.size} turns`)
   })
 }
 
@@ -146,7 +166,7 @@ test.serial('requests and broadcasts keep their order, even if more arrive durin
     onAnswer: () => {},
     wouldOverflow: () => false,
   }
-  const dispatcher = new Dispatcher(handlers, () => {})
+  const dispatcher = new Dispatcher(handlers, ignore, ignore)
   const messages = range(8).map((n) => ({
     from: 'peer',
     topic: `${n}`,
@@ -156,6 +176,59 @@ test.serial('requests and broadcasts keep their order, even if more arrive durin
   dispatcher.dispatch(messages.slice(0, 4))
   dispatcher.dispatch(messages.slice(4))
   t.deepEqual(order, [0])
-  await new Promise(setImmediate)
+  await until(() => !dispatcher.isPaused)
   t.deepEqual(order, range(8))
+})
+
+test.serial('a timeout waits for the answers that a paused batch has kept unread', async (t) => {
+  const steps: string[] = []
+  let isPaused = false
+  const reads = new ReadPause({
+    isPaused: () => isPaused,
+    resumeStreams: () => steps.push('resume'),
+    drainInbox: () => {
+      steps.push('read')
+      // The responder stays overloaded, so each read pauses again.
+      isPaused = true
+    },
+  })
+  const turns = () => new Promise<void>(afterPendingReads)
+  reads.afterReads(() => steps.push('timeout without a pause'))
+  await turns()
+  reads.afterReads(() => steps.push('timeout'))
+  isPaused = true
+  for (let batch = 0; batch < 2; batch++) {
+    await turns()
+    isPaused = false
+    reads.resume()
+  }
+  t.deepEqual(steps, ['timeout without a pause', 'resume', 'read', 'timeout', 'resume'])
+})
+
+test.serial('bursts of the addon wait for the next turn only after a whole time slice', async (t) => {
+  const limit = new TurnLimit()
+  t.true(limit.hasTime())
+  block()
+  t.false(limit.hasTime())
+  await new Promise(setImmediate)
+  t.true(limit.hasTime())
+})
+
+test.serial('cheap requests are not spread over turns of the event loop', async (t) => {
+  let handled = 0
+  const handlers = {
+    onBroadcast: ignore,
+    onRequest: () => handled++,
+    onAnswer: ignore,
+    wouldOverflow: () => false,
+  }
+  const dispatcher = new Dispatcher(handlers, ignore, ignore)
+  const batch = range(4).map((ticket) => ({ from: 'peer', topic: 'work', bytes: Buffer.alloc(0), ticket }))
+  // A stall of the process can use up any one time slice.
+  await until(() => {
+    handled = 0
+    if (!dispatcher.isPaused) dispatcher.dispatch(batch)
+    return handled === batch.length
+  })
+  t.false(dispatcher.isPaused)
 })

@@ -4,6 +4,7 @@ import { Status } from '../../ts/addon/codes.js'
 import type { MemberEvent } from '../../ts/addon/packed.js'
 import { cache } from '../../ts/cache/index.js'
 import { deferred } from '../../ts/common/errors.js'
+import { afterPendingReads } from '../../ts/common/timers.js'
 import { Cluster, type HearsayError } from '../../ts/index.js'
 import { Cancellations } from '../../ts/messages/cancellation.js'
 import { Requests } from '../../ts/messages/requests.js'
@@ -237,6 +238,7 @@ test('the load of the local member includes the requests of other callers', asyn
     native: () => native,
     name: 'a',
     flushBatched: () => {},
+    afterReads: afterPendingReads,
     respond: () => t.fail() as never,
     cancellations: new Cancellations(() => native),
     respondLocally: async () => ({ status: Status.ok, bytes: Buffer.alloc(0), load: 5 }),
@@ -253,6 +255,7 @@ test('the load of a member that has left is dropped when its last request settle
     native: () => native,
     name: 'a',
     flushBatched: () => {},
+    afterReads: afterPendingReads,
     respond: () => t.fail() as never,
     cancellations: new Cancellations(() => native),
     respondLocally: () => t.fail() as never,
@@ -313,3 +316,28 @@ test.serial(
     t.is(await new Promise((resolve) => member.subscribe('greeting', resolve)), 'hello')
   },
 )
+
+test('an error after the abort of its signal is no failure of a responder, unless it has no signal', async (t) => {
+  await using tc = await createSteadyCluster(2, { logger: {} })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const cancelled = deferred<void>()
+  let started = 0
+  b.respond('unaware', async () => {
+    started++
+    await cancelled.promise
+    throw new Error('no database')
+  })
+  b.respond('aware', async (_, { signal }) => {
+    started++
+    await until(() => signal.aborted)
+    setImmediate(cancelled.resolve)
+    throw Object.assign(new Error('canceled'), { name: 'CanceledError' })
+  })
+  const caller = new AbortController()
+  const calls = ['unaware', 'aware'].map((topic) => a.request('m1', topic, null, { signal: caller.signal }))
+  await until(() => started === 2)
+  caller.abort()
+  await Promise.allSettled(calls)
+  await until(() => b.metrics().failures.responder.unaware)
+  t.deepEqual(b.metrics().failures.responder, { unaware: 1 })
+})

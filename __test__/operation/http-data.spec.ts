@@ -170,3 +170,14 @@ test('a member with incomplete state rejects a backup', async (t) => {
   t.is((await post(port, '/v1/backup')).status, 503)
   t.is((await post(port, '/v1/restore', { entries: [] })).status, 503)
 })
+
+test('errors that the command line explains carry their reason', async (t) => {
+  await using a = await Cluster.start()
+  const { port } = await a.listen({ port: 0 })
+  t.deepEqual((await ask(port, '/v1/nothing')).json.error.reason, { is: 'unknown-path' })
+  t.deepEqual(Object.keys((await ask(port, '/v1/state/nothing')).json.error), ['code', 'message'])
+  const entries = ['a', ''].map((key) => ({ key, value: 1 }))
+  const { message, reason } = (await post(port, '/v1/import', { entries })).json.error
+  t.like(reason, { is: 'rejected-entry', index: 1 })
+  t.is(message, `entries[1]: ${reason.cause}`)
+})

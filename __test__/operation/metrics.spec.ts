@@ -12,9 +12,11 @@ import type { Family } from '../../ts/operation/metrics/families.js'
 import { register } from '../../ts/operation/metrics/registry.js'
 import { formatPrometheusText } from '../../ts/operation/metrics/text.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { scratch } from '../support/backups.js'
 import { freePort } from '../support/ports.mjs'
+import { withStorage } from '../support/roster.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION, startSteadyMember } from '../support/steady.js'
+import { createSteadyCluster, DEFAULT_DETECTION, PATIENT, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Returns a `test` that is skipped unless `program`, from Debian's prometheus package, is installed. */
@@ -132,8 +134,10 @@ test('label values and help texts are escaped', (t) => {
 })
 
 needing('promtool')('promtool check metrics reports no problems', async (t) => {
-  await using tc = await createSteadyCluster(2)
+  await using tc = await createSteadyCluster(2, withStorage(t))
   tc.clusters[0]?.lead('task', () => {})
+  tc.clusters[0]?.leadEach('job', ['key'], () => {})
+  await tc.clusters[0]?.roster('users').join(() => {}, PATIENT)
   const checked = spawnSync('promtool', ['check', 'metrics'], { input: tc.clusters[0]?.prometheus() })
   t.is(`${checked.stdout}${checked.stderr}`, '')
   t.is(checked.status, 0)
@@ -272,8 +276,10 @@ test('every alert links to a section of the manual', (t) => {
 })
 
 test('alert rules and dashboard name only metrics and labels that exist', async (t) => {
-  await using tc = await createTestCluster(1)
+  await using tc = await createTestCluster(1, withStorage(t))
   tc.clusters[0]?.lead('task', () => {})
+  tc.clusters[0]?.leadEach('job', ['key'], () => {})
+  await tc.clusters[0]?.roster('users').join(() => {}, PATIENT)
   const text = tc.clusters[0]?.prometheus() ?? ''
   const used = readFileSync(new URL('prometheus/hearsay.rules.yml', docs), 'utf8') + expressions().join('\n')
   const names = new Set(used.match(/hearsay_[a-z_]+/g))
@@ -429,6 +435,56 @@ needing('promtool')('each problem raises one alert, and services in one Promethe
     },
   ].map((group) => ({ interval: '1m', ...group }))
   const [file, rules] = [join(directory, 'test.yml'), new URL('prometheus/hearsay.rules.yml', docs)]
+  writeFileSync(
+    file,
+    JSON.stringify({ rule_files: [fileURLToPath(rules)], evaluation_interval: '1m', tests }),
+  )
+  const checked = spawnSync('promtool', ['test', 'rules', file], { encoding: 'utf8' })
+  t.is(checked.status, 0, checked.stdout + checked.stderr)
+})
+
+needing('promtool')('alerts report keys without a worker and stuck changes, but no handover or copy', (t) => {
+  const series = (name: string, labels: string, values: string, instance = 'a') => ({
+    series: `hearsay_${name}{job="api",instance="${instance}",${labels}}`,
+    values,
+  })
+  const member = (roster: string) => `roster="${roster}",roster_member="m"`
+  const input_series = [
+    series('job_unassigned_keys', 'name="stuck"', '0x9 2x10 0x80'),
+    series('job_unassigned_keys', 'name="moving"', '0x9 5 5 0x90'),
+    series('job_unassigned_keys', 'name="partitioned"', '4x100'),
+    series('job_unassigned_keys', 'name="partitioned"', '0x100', 'b'),
+    series('job_keys', 'name="gone"', '4x9 stale'),
+    series('job_keys', 'name="redeployed"', '4x9 stale'),
+    series('job_keys', 'name="redeployed"', '_x10 4x90', 'b'),
+    series('roster_change_pending', 'roster="copying"', '0x9 1x40 0x50'),
+    series('roster_member_filling', member('copying'), '0x9 1x40 0x50'),
+    series('roster_member_missing', member('copying'), '0x12 1x2 0x85'),
+    // The member that is scraped restarts while the change hangs.
+    series('roster_change_pending', 'roster="hung"', '0x9 1x30 stale'),
+    series('roster_change_pending', 'roster="hung"', '_x41 1x40 0x20', 'b'),
+    series('roster_member_filling', member('lost'), '0x9 1x20 0x70'),
+    series('roster_member_missing', member('lost'), '0x9 1x20 0x70'),
+  ]
+  const firing = (eval_time: string, alerts: Record<string, string>) => ({
+    eval_time,
+    expr: 'count by (alertname, name, roster) (ALERTS{alertstate="firing"})',
+    exp_samples: Object.entries(alerts).map(([name, label]) => ({
+      labels: `{alertname="Hearsay${name}",${label}}`,
+      value: 1,
+    })),
+  })
+  const [JobVanished, lost] = ['name="gone"', 'roster="lost"']
+  const promql_expr_test = [
+    firing('12m', {}),
+    firing('16m', { JobVanished, KeysWithoutWorker: 'name="stuck"', RosterChangeStuck: lost }),
+    firing('25m', { JobVanished, RosterChangeStuck: lost, RosterMemberMissing: lost }),
+    firing('49m', { JobVanished }),
+    firing('78m', { RosterChangeStuck: 'roster="hung"' }),
+    firing('90m', {}),
+  ]
+  const [file, rules] = [join(scratch(t), 'test.yml'), new URL('prometheus/hearsay.rules.yml', docs)]
+  const tests = [{ interval: '1m', input_series, promql_expr_test }]
   writeFileSync(
     file,
     JSON.stringify({ rule_files: [fileURLToPath(rules)], evaluation_interval: '1m', tests }),

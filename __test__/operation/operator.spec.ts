@@ -1,9 +1,11 @@
 import { randomBytes } from 'node:crypto'
 import test from 'ava'
+import { QUERY_LOST } from '../../ts/addon/codes.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import { malformedIn } from '../../ts/common/malformed.js'
 import { Cluster } from '../../ts/index.js'
 import { routerOf } from '../../ts/internals.js'
+import { QUERY_GONE, readAnswer } from '../../ts/messages/replies.js'
 import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
 import type { OperatedCluster } from '../../ts/operation/operated.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
@@ -93,12 +95,13 @@ test('a malformed answer to an operator is counted, and its member is listed as 
 })
 
 test('queryAllMembers reports the problem of each member without repeating its name', async (t) => {
-  const error = (message: string) => new HearsayError('ERR_HEARSAY_NO_ANSWER', message)
+  const answer = (from: string, status: number) =>
+    readAnswer({} as never, 5, { from, status, bytes: Buffer.of() })
   const cluster = {
     members: () => [{ name: 'a' }, { name: 'b' }, { name: 'c' }],
     async *query() {
-      yield { from: 'a', error: error('a left or died before it answered') }
-      yield { from: 'b', error: error('no answer from b within 5 ms') }
+      yield answer('a', QUERY_GONE)
+      yield answer('b', QUERY_LOST)
     },
   }
   const answers: unknown[] = []

@@ -41,7 +41,6 @@ test('a misspelled variable is rejected while the real one is empty', (t) => {
     HERSAY_SEEDS: 'HEARSAY_SEEDS',
     hearsay_seeds: 'HEARSAY_SEEDS',
     HEARSAY_BNID: 'HEARSAY_BIND',
-    HEARSAY_KEY: 'HEARSAY_KEYS',
     HEARSAY_BOOTSTRAP_EXPECTED: 'HEARSAY_BOOTSTRAP_EXPECT',
   })) {
     t.throws(() => environmentOptions({ [misspelled]: 'SECRET', [known]: '' }), {
@@ -51,6 +50,8 @@ test('a misspelled variable is rejected while the real one is empty', (t) => {
     t.notThrows(() => environmentOptions({ [misspelled]: '1', [known]: '1' }))
     t.notThrows(() => environmentOptions({ [misspelled]: '' }))
   }
+  // A standalone process reads no key.
+  t.is(environmentOptions({ HEARSAY_KEY: 'k' }), undefined)
 })
 
 test('the error for a misspelled key or label first gives the step that keeps a running cluster whole', (t) => {
@@ -98,5 +99,15 @@ test('the error for a variable that is not a number shows its text', async (t) =
   for (const name of ['HEARSAY_BOOTSTRAP_EXPECT', 'HEARSAY_DEPLOYMENT_SIZE']) {
     const options = environmentOptions({ HEARSAY_BIND: '127.0.0.1:0', [name]: '"3"' })
     await t.throwsAsync(Cluster.start(options), { message: /, got '"3"'$/ })
+  }
+})
+
+test('the error for an invalid option names its variable', async (t) => {
+  for (const [env, message] of [
+    [{ HEARSAY_BOOTSTRAP_EXPECT: 'many' }, /^HEARSAY_BOOTSTRAP_EXPECT: bootstrapExpect must be/],
+    [{ HEARSAY_KEYS: 'short' }, /^HEARSAY_KEYS: keys\[0\] must be/],
+  ] as const) {
+    const started = Cluster.start(environmentOptions({ HEARSAY_BIND: '127.0.0.1:0', ...env }))
+    await t.throwsAsync(started.catch(nameVariable), { code: 'ERR_HEARSAY_OPTION', message })
   }
 })

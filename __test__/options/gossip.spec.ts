@@ -33,10 +33,6 @@ test('contradictory gossip options are rejected with the remedy', (t) => {
     [{ style: 'tree', rumor }, `${toUseRumor}, got 'tree'`],
     [{ rumor }, `${toUseRumor}, got undefined`],
     [
-      { mode: 'pull' },
-      /^unknown option gossip\.mode; did you mean gossip\.style\?.*'pull' by style: 'lazy-push'/,
-    ],
-    [
       { style: 'pull-only' },
       "gossip.style must be 'tree' or 'push' or 'pull' or 'push-pull' or 'lazy-push', got 'pull-only'",
     ],

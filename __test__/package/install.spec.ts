@@ -141,6 +141,8 @@ test.serial('npm pack in a clone builds what it packs, and the packed library wo
   const app = application('from-packed')
   const ended = await run('npm', ['install', ...QUIET, join(repository, name)], app)
   t.is(ended.code, 0, ended.stderr)
+  const installed = JSON.parse(readFileSync(join(app, 'node_modules/hearsay/package.json'), 'utf8'))
+  t.is(installed.scripts.prepare, undefined, 'npm warns of install scripts')
   checkLinks(t, app)
   t.deepEqual(await example(app), SAYS)
 })

@@ -123,8 +123,8 @@ test('stack traces of the library point to lines that people can read', (t) => {
 })
 
 test('the example of the manual for tests passes, and its process ends', async (t) => {
-  const manual = readFileSync(join(root, 'docs/guides/testing.md'), 'utf8')
-  const example = /```js\n([\s\S]*?)```/.exec(manual)?.[1] ?? ''
+  const manual = readFileSync(join(root, 'docs/guides/development.md'), 'utf8')
+  const example = /## Test crashes[\s\S]*?```js\n([\s\S]*?)```/.exec(manual)?.[1] ?? ''
   t.true(example.includes("from 'hearsay/testing'"))
   writeFileSync(join(packed.app, 'example.test.mjs'), example)
   const { stdout } = await exec(process.execPath, ['--test', '--test-reporter=tap', 'example.test.mjs'], {

@@ -98,7 +98,7 @@ test('`npm pack` restores each link that it turns into a URL', async (t) => {
 
 test('every page and anchor in errors, health texts, alerts, the dashboard and examples exists', (t) => {
   const dead = ['docs/health.md', 'docs/production/health.md#gone', `${SITE}guides/locks.html#gone`]
-  const live = ['docs/production/health.md#readiness', `${SITE}guides/locks.html#options`]
+  const live = ['docs/production/health.md#readiness', `${SITE}guides/locks.html#pitfalls`]
   t.deepEqual(deadReferences([...dead, ...live].join('. ')), dead)
   const others = ['docs/prometheus', 'docs/grafana', 'examples', 'benches'].flatMap((directory) =>
     files(join(root, directory), /\.([cm]?[jt]sx?|json|ya?ml|html)$|^Dockerfile$/),
@@ -143,22 +143,39 @@ test('the sidebar lists each page once, in a section for its directory', (t) => 
   t.is(new Set(sections.map(({ text }) => text)).size, sections.length)
 })
 
-test('every rule and page that a comment names exists', (t) => {
-  const protocol = pages.filter((page) => page.startsWith(join(root, 'docs/protocol')))
-  const rules = new Set(
-    protocol.flatMap((page) =>
-      [...readFileSync(page, 'utf8').matchAll(/^(?:(?:#+|\||-) )?\**([A-Z]\d+)\b/gm)].map(([, name]) => name),
-    ),
+const commentsOf = (source: string): string[] =>
+  [...readFileSync(source, 'utf8').matchAll(/(?:\/\/[/!]?|^\s*\*) (.*)$/gm)].map(([, text = '']) => text)
+
+/** The rules that a comment cites: in code font, or in parentheses as in "(N4, N5)". */
+const citedRules = (comment: string): string[] =>
+  (comment.match(/`[A-Z]\d+`|\([A-Z]\d+(?:(?:,| and| to) [A-Z]\d+)*\)/g) ?? []).flatMap(
+    (citation) => citation.match(/[A-Z]\d+/g) ?? [],
   )
-  t.true(rules.has('D6') && rules.has('S7'))
+
+/** The rules that a heading of a protocol page defines, or a list item of a comment such as "- N1 Parts.". */
+const rules = [
+  ...files(join(root, 'docs/protocol'), /\.md$/).flatMap(
+    (page) => readFileSync(page, 'utf8').match(/(?<=^#+ )[A-Z]\d+\b/gm) ?? [],
+  ),
+  ...sources.flatMap(commentsOf).flatMap((comment) => comment.match(/(?<=^- )[A-Z]\d+(?= [A-Z])/) ?? []),
+]
+
+test('every rule is defined once, and no number is missing', (t) => {
+  t.true(rules.includes('D6') && rules.includes('N9'))
+  const repeated = rules.filter((rule, index) => rules.indexOf(rule) !== index)
+  const missing = rules
+    .map((rule) => `${rule[0]}${Math.max(1, Number(rule.slice(1)) - 1)}`)
+    .filter((previous) => !rules.includes(previous))
+  t.deepEqual({ repeated, missing }, { repeated: [], missing: [] })
+})
+
+test('every rule and page that a comment names exists', (t) => {
+  t.deepEqual(citedRules('As in `U13` (N4, N5), but not on S3'), ['U13', 'N4', 'N5'])
   const faults = sources.flatMap((source) => {
-    const text = readFileSync(source, 'utf8')
-    const comments = [...text.matchAll(/(?:\/\/[/!]?|^\s*\*) (.*)$/gm)].map(([, comment = '']) => comment)
-    return comments.flatMap((comment) => {
-      const named = [...comment.matchAll(/`([DJLMRST]\d+)`/g)].map(([, rule = '']) => rule)
+    return commentsOf(source).flatMap((comment) => {
       const files = [...comment.matchAll(/[\w./-]+\.md\b/g)].map(([file]) => file)
       const missing = [
-        ...named.filter((rule) => !rules.has(rule)),
+        ...citedRules(comment).filter((rule) => !rules.includes(rule)),
         ...files.filter((file) => ![root, dirname(source)].some((folder) => existsSync(join(folder, file)))),
         ...(/\bsections? \d/i.test(comment) && !/RFC|paper|et al/.test(comment) ? [comment] : []),
       ]

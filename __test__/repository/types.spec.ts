@@ -130,6 +130,23 @@ function typed(cluster: Cluster<Schema>, plain: Cluster): void {
   if (event.type === 'memberDied') sure<Same<typeof event.member, Member>>()
 }
 
+/** A generic name takes any value, unless the schema declares its section. */
+function generic<Name extends string, Query extends keyof Schema['queries']>(
+  [name, query]: [Name, Query],
+  plain: Cluster,
+  partial: Cluster<Pick<Schema, 'state'>>,
+  cluster: Cluster<Schema>,
+): void {
+  void plain.request('api-2', name, { id: 1 })
+  plain.query(name, 1)
+  plain.respond(name, () => 1)
+  plain.broadcast(name, 1)
+  plain.state.set(name, 1)
+  void partial.request('api-2', name, 1)
+  // @ts-expect-error not the payload of every query
+  void cluster.request('api-2', query, 1)
+}
+
 test('types are checked by tsc', (t) => {
-  t.is(typeof typed, 'function')
+  t.deepEqual([typeof typed, typeof generic], ['function', 'function'])
 })

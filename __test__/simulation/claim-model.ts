@@ -448,8 +448,9 @@ export class World extends Scheduler {
     }
   }
 
-  claim(member: Member, key: string, options: Partial<ClaimCall> = {}): void {
-    if (!member.isRunning || member.isPaused) return
+  /** Records the outcome, and resolves with whether the call was decided. */
+  async claim(member: Member, key: string, options: Partial<ClaimCall> = {}): Promise<boolean> {
+    if (!member.isRunning || member.isPaused) return false
     const claimed = { key }
     member.claimed.add(claimed)
     const began = this.time - member.stoodFor
@@ -461,18 +462,20 @@ export class World extends Scheduler {
     const decided = this.needsQuorum(member)
       ? new QuorumClaim(member, member.claims, key, call).decide()
       : member.claims.claim(key, call)
-    decided.then(
+    return decided.then(
       (is) => {
         ended()
         if (is) this.trues.set(key, [...(this.trues.get(key) ?? []), member.name])
         if (is) this.granted(member, key)
         else this.falses.set(key, (this.falses.get(key) ?? 0) + 1)
+        return true
       },
       (error) => {
         ended()
         if (this.#hasSplit && /its key stays taken/.test(error.message)) this.lost.add(key)
         // It has left, or its caller did not want to wait longer.
         else if (member.isRunning && options.timeoutMs === undefined) this.failed.push(error)
+        return false
       },
     )
   }

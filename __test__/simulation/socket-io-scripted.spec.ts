@@ -1,4 +1,4 @@
-// Each history needs one rule of docs/protocol/socket-io.md, and fails without it. The model's checker judges all of
+// Each history needs one rule of Socket.IO recovery, and fails without it. The model's checker judges all of
 // them for stale rooms, and for skipped, repeated, reordered and stray packets.
 import test, { type ExecutionContext } from 'ava'
 import { type ChatServer, KEEP_MS } from './socket-io-application.js'

@@ -1,5 +1,6 @@
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
+import { child } from '../support/child.js'
 import { freeAddress } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
@@ -46,4 +47,74 @@ test('the first member confirms writes while its seeds are down, and they reach 
   await using seed = await Cluster.start({ bind, seeds: [first.self.address], logger })
   await until(() => seed.state.has('flag'))
   t.is(seed.state.get('flag'), 1)
+})
+
+/** Runs a process whose only seed is down. `write` starts a member and confirms a write. */
+async function runWithoutSeed(script: string) {
+  return child(`
+    delete process.env.NODE_ENV
+    delete process.env.npm_lifecycle_event
+    const seeds = ['${await freeAddress()}']
+    async function write(options) {
+      const cluster = await Cluster.start({ seeds, joinTimeoutMs: 100, ...options })
+      await cluster.state.setAndSpread('flag', 1)
+      return cluster
+    }
+    const leave = (cluster) => cluster.leave().then(() => console.log('left'), ({ code }) => console.log(code))
+    ${script}`)
+}
+
+test('a script that has reached no seed fails when it discards a confirmed write', async (t) => {
+  const { code, stdout, stderr } = await runWithoutSeed(`
+    const [leaving, exiting] = await Promise.all([write(), write()])
+    await leave(leaving)
+    await leave(leaving)
+    exiting.unref()`)
+  t.is(stdout, 'ERR_HEARSAY_SEED\nleft\n', stderr)
+  t.is(stderr.match(/1 may be lost. No other member was reachable/g)?.length, 2, stderr)
+  t.is(code, 1)
+})
+
+test('a leave without a seed succeeds if it loses no confirmed write, or belongs to a service or a test', async (t) => {
+  const { code, stdout, stderr } = await runWithoutSeed(`
+    import { mkdtempSync, rmSync } from 'node:fs'
+    import { tmpdir } from 'node:os'
+    const path = mkdtempSync(tmpdir() + '/hearsay-test-')
+    const [stored, shutDown, tested, joined, served] = await Promise.all(
+      [{ storage: { path } }, {}, {}, {}, {}].map((options) => write({ logger: {}, ...options })),
+    )
+    await leave(stored)
+    rmSync(path, { recursive: true })
+    await shutDown.shutdown({ delayMs: 0 })
+    process.env.NODE_ENV = 'test'
+    await leave(tested)
+    delete process.env.NODE_ENV
+    const peer = await Cluster.start({ logger: {} })
+    await joined.join([peer.self.address])
+    await joined.ready({ members: 2, timeoutMs: 60_000 })
+    await leave(joined)
+    await peer.stop()
+    process.once('SIGTERM', () => leave(served)).emit('SIGTERM')`)
+  t.deepEqual({ code, stdout }, { code: 0, stdout: 'left\n'.repeat(4) }, stderr)
+})
+
+test('a leave without a seed succeeds in tests, reloads and cluster workers that set no NODE_ENV', async (t) => {
+  const { stdout, stderr } = await runWithoutSeed(`
+    import nodeCluster from 'node:cluster'
+    const signs = {
+      mocha: [[globalThis, { describe() {}, it() {} }]],
+      'node --watch': [[process.env, { WATCH_REPORT_DEPENDENCIES: '1' }]],
+      'npm test': [[process.env, { npm_lifecycle_event: 'test' }]],
+      'npm run dev': [[process.env, { npm_lifecycle_event: 'dev' }]],
+      worker: [[process, { send() {} }], [nodeCluster, { isWorker: true }]],
+      'npm run migrate': [[process.env, { npm_lifecycle_event: 'migrate' }]],
+      production: [[process.env, { npm_lifecycle_event: 'test', NODE_ENV: 'production' }]],
+    }
+    const members = await Promise.all(Object.keys(signs).map(() => write({ logger: {} })))
+    for (const [name, changes] of Object.entries(signs)) {
+      for (const [target, fields] of changes) Object.assign(target, fields)
+      await members.pop().leave().catch(({ code }) => console.log(name, code))
+      for (const [target, fields] of changes) for (const key in fields) delete target[key]
+    }`)
+  t.is(stdout, 'npm run migrate ERR_HEARSAY_SEED\nproduction ERR_HEARSAY_SEED\n', stderr)
 })

@@ -2,6 +2,7 @@ import { mkdtemp, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import anyTest, { type TestFn } from 'ava'
+import { reasonOf } from '../../ts/common/reasons.js'
 import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
 import { retryAfterPortTakeOver } from '../../ts/members/port-sharing.js'
 import { checkClusterOptions } from '../../ts/options/check.js'
@@ -148,7 +149,7 @@ test('a start is not repeated for a locked directory that processes with one por
     attempts++
     return start(t, 'api')
   })
-  await t.throwsAsync(started, { message: /in use/ })
+  t.deepEqual(reasonOf(await t.throwsAsync(started, { message: /in use/ })), { is: 'directory-locked' })
   t.is(attempts, 1)
 })
 
@@ -281,4 +282,40 @@ renamingOpenFiles('a member that stops with unsaved writes logs the number of af
   await t.throwsAsync(a.state.flush(), refused(file))
   await a.leave()
   t.like(warnings, [{ changes: 3 }])
+})
+
+/** A script that writes `count` keys to the directory of the member `a`, and exits without a call of `leave`. */
+const importScript = (t: Context, count: number, last = ''): string => `
+  const storage = { path: ${JSON.stringify(join(t.context.directory, 'a'))} }
+  const cluster = (await Cluster.start({ name: 'a', storage })).unref()
+  for (let i = 0; i < ${count}; i++) cluster.state.set('product/' + i, 'x'.repeat(900_000))
+  ${last}`
+
+for (const last of ['', 'void cluster.stop(); process.exit(0)']) {
+  test(`a script with unref() saves all its writes at exit${last && ', also during a stop'}`, async (t) => {
+    // Node.js takes a while to exit, so the last listener ends the process.
+    const script = importScript(t, 10, `process.on('exit', (code) => process.reallyExit(code)); ${last}`)
+    const { code, stderr } = await child(script)
+    t.deepEqual({ code, stderr }, { code: 0, stderr: '' })
+    t.is((await start(t, 'a')).state.size, 10)
+  })
+}
+
+renamingOpenFiles('a script with unref() fails if the disk rejects its last writes', async (t) => {
+  const { code, stderr } = await child(
+    importScript(
+      t,
+      1,
+      `;(await import('node:fs')).renameSync(storage.path + '/hearsay.log', storage.path + '/away')
+    cluster.state.set('last', 1)`,
+    ),
+  )
+  t.regex(stderr, /stopped before all writes were saved: \d+ are not on disk/)
+  t.is(code, 1)
+})
+
+renamingOpenFiles('a script with unref() that has removed its directory exits with 0', async (t) => {
+  const remove = `(await import('node:fs')).rmSync(storage.path, { recursive: true, maxRetries: 5 })`
+  const { code, stderr } = await child(importScript(t, 1, `;${remove}; cluster.state.set('last', 1)`))
+  t.is(code, 0, stderr)
 })

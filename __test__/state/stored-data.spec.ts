@@ -1,7 +1,9 @@
 // Opens storage directories and backups that earlier releases wrote with `__test__/system/upgrade/write-fixtures.ts`:
-// commit 391822dd in format 1, and commits 32f04763, 696b889f, db5e3373, 37a6c6ef, 939345cd, 813efcb2 and f6dd593a in format 2.
+// commit 391822dd in format 1, and commits 32f04763, 696b889f, db5e3373, 37a6c6ef, 939345cd, 813efcb2, f6dd593a and
+// ae346f84 in format 2.
 // Never replace them by files of a later release.
 
+import { once } from 'node:events'
 import { cp, mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,7 +15,7 @@ import { Cluster } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { hearsay } from '../support/cli.js'
 import { staggerTests } from '../support/stagger.js'
-import { extendLeases } from '../support/steady.js'
+import { extendLeases, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const FIXTURES = fileURLToPath(new URL('fixtures', import.meta.url))
@@ -26,6 +28,7 @@ const RELEASES = {
   '939345cd': '939345cd',
   '813efcb2': '813efcb2',
   f6dd593a: 'f6dd593a',
+  ae346f84: 'ae346f84',
 }
 type Release = keyof typeof RELEASES
 const fixtureOf = (release: Release, name: string): string => join(FIXTURES, RELEASES[release], name)
@@ -129,8 +132,25 @@ test('a directory of db5e3373 keeps its record of deletes, also after a restart'
   await assertData(t, c, 7)
 })
 
-test('storage downgrade names the release that has this command', async (t) => {
-  const { code, stderr } = await hearsay(['storage', 'downgrade', 'data'])
-  t.is(code, 2)
-  t.regex(stderr, /run storage downgrade of release f6dd593a/)
+test('the directories of ae346f84 keep their roster, and its `leadEach` job resumes', async (t) => {
+  await using a = await start('a', await copyOf(t, 'ae346f84', 'a'))
+  await using b = await start('b', await copyOf(t, 'ae346f84', 'b'), [a.self.address])
+  await using c = await start('c', await copyOf(t, 'ae346f84', 'c'), [a.self.address])
+  const roster = c.roster('users')
+  const { version } = roster
+  await giveUpLastVoter(a)
+  // A member that did not recognize its directory would change the roster, to copy its data again.
+  for (const member of [a, b, c]) await member.roster('users').join(() => {}, PATIENT)
+  t.deepEqual(
+    roster.members().map(({ name, status }) => `${name} ${status}`),
+    ['a active', 'b active', 'c active'],
+  )
+  t.deepEqual([roster.version, roster.next], [version, undefined])
+  // The workers of the earlier processes must not keep their keys.
+  const running = new Set<string>()
+  b.leadEach('partitions', ['0', '1', '2'], async (key, { signal }) => {
+    running.add(key)
+    await once(signal, 'abort')
+  })
+  await until(() => running.size === 3)
 })

@@ -60,7 +60,7 @@ async function build(entry: string): Promise<string> {
     if (name.startsWith(PREFIX) && age(join(CACHE, name)) > MAX_AGE_MS)
       rmSync(join(CACHE, name), { force: true })
   }
-  for (const name of ['page.html', 'ring-drawing.js'])
+  for (const name of ['page.html', 'page-work.js', 'ring-drawing.js'])
     await publish(join(CACHE, name), (to) => copyFileSync(join(root, 'ts/operation/http', name), to))
   const esbuild = await import('esbuild')
   await publish(file, (outfile) =>

@@ -57,7 +57,9 @@ export class Store {
       const [before, after] = [current.owners(key, 3), next.owners(key, 3)]
       return after.includes(name) && (!before.includes(name) || after.length < before.length)
     })
-    for (const key of needed) this.#merge(key, await this.#quorum(current, { version, key }))
+    await Promise.all(
+      needed.map(async (key) => this.#merge(key, await this.#quorum(current, { version, key }))),
+    )
   }
 
   read(key: string): Promise<number> {

@@ -18,6 +18,8 @@ function blockUntil(file: string): void {
   while (!existsSync(file)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1)
 }
 
+cluster.respond('slow', () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 25))
+
 answer({
   /** Counts the native thread's calls of this event loop while it is idle. */
   async pingsWhileIdle(ms: number) {

@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
@@ -213,6 +214,29 @@ test.serial(
     await Promise.all([logout('old'), login('new')])
     writeFileSync(file, '')
     t.deepEqual(await read, [null, { cookie: {} }])
+  },
+)
+
+test.serial(
+  'a server that resumes has the logout that waits behind requests for a slow responder',
+  async (t) => {
+    const { cluster, peer, directory, reported } = await startPair(
+      t,
+      {},
+      { bandwidth: { bytesPerSecondMax: 20_000 } },
+    )
+    await sessionsOn(cluster, PATIENT).login('old')
+    const file = join(directory, 'resume')
+    const read = peer.call<unknown[]>('readAfter', file, ['old'])
+    await reported()
+    for (let i = 0; i < 400; i++) cluster.state.set(`product/${i}`, randomBytes(750).toString('base64'))
+    const answers = Array.from({ length: 12 }, () => cluster.request('peer', 'slow', null, PATIENT))
+    await sessionsOn(cluster).logout('old')
+    // Lets the messages pass the bandwidth limit.
+    await sleep(1_000)
+    writeFileSync(file, '')
+    t.deepEqual(await read, [null])
+    await Promise.all(answers)
   },
 )
 

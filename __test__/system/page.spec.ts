@@ -1,15 +1,33 @@
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import ava, { type ExecutionContext } from 'ava'
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
 import { cache } from '../../ts/cache/index.js'
+import { WORKERS_NAMESPACE } from '../../ts/coordination/lead-each/index.js'
+import { ANNOUNCEMENT_PREFIX, digestOf, pack } from '../../ts/coordination/lead-each/records.js'
+import { LEADERS_NAMESPACE, Leaders } from '../../ts/coordination/leaders.js'
 import { addProbe } from '../../ts/health/probes.js'
-import type { Cluster, HandlerOptions } from '../../ts/index.js'
+import { Cluster, type HandlerOptions, type Held } from '../../ts/index.js'
+import { internalsOf } from '../../ts/internals.js'
+import { EVENTS } from '../../ts/members/events.js'
+import { reservedStateOf } from '../../ts/state/reserved.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
-import { extendLeases, makeSteady, PATIENT } from '../support/steady.js'
+import { hearsay } from '../support/cli.js'
+import { gate } from '../support/gate.js'
+import { hasProxy, startProxy } from '../support/haproxy.js'
+import { untilSettled, withStorage } from '../support/roster.js'
+import {
+  createSteadyCluster,
+  DEFAULT_DETECTION,
+  extendLeases,
+  makeSteady,
+  PATIENT,
+} from '../support/steady.js'
 import { until } from '../support/until.js'
+import { settleVoters } from '../support/voters.js'
 
 const MARKUP = '<img src=x onerror="window.hurt=1"><script>window.hurt=1</script>'
 
@@ -197,9 +215,12 @@ test('a member with a token asks for it once', async (t) => {
   const page = await newPage(t)
   await page.goto(url)
   const secret = page.getByLabel('This member requires a token')
+  await secret.waitFor()
+  t.false(await page.locator('#token').getByRole('alert').isVisible())
   await secret.fill('wrong')
   await page.keyboard.press('Enter')
   await page.getByText('wrong token').waitFor()
+  t.regex(await page.locator('#token').innerText(), /did not accept the token/)
   await secret.fill('let-me-in')
   await page.keyboard.press('Enter')
   await page.getByText('api-2', { exact: true }).first().waitFor()
@@ -329,6 +350,17 @@ test('a replaced member and steady writes leave nothing red, and a replica that 
   await page.getByText('3 of 3', { exact: true }).waitFor()
   if (pictures) await page.screenshot({ path: `${pictures}/replaced.png` })
 
+  // The replacement can hear of the dead member, and miss it. Only a peer that ran before the death may know better.
+  const missedBy = (peer: string) =>
+    page.evaluate<string[]>(`{
+      const { reports } = state
+      state.reports = new Map([['${peer}', { missing: ['web-c'] }]])
+      const absent = absentMembers()
+      state.reports = reports
+      absent
+    }`)
+  t.deepEqual([await missedBy('web-d'), await missedBy('constructor')], [[], ['web-c']])
+
   // Rounds of reports with a chosen clock, in one turn of the page, so that no real round comes between them.
   const rounds = (roots: string[]) =>
     page.evaluate<[string, number, string]>(`{
@@ -424,4 +456,169 @@ test('pod names are shown whole, and an isolated member shows no peer as alive',
   if (pictures) await page.screenshot({ path: `${pictures}/isolated.png` })
   own.heal()
   await page.getByText('cluster: all 3 alive').waitFor()
+})
+
+const keysOf = (count: number) => Array.from({ length: count }, (_, i) => `p${i}`)
+const idle = (_key: string, { signal }: Held) => (signal.aborted ? undefined : once(signal, 'abort'))
+
+/** Checks that the page fits a phone and a desktop, and saves pictures of both. */
+async function checkWidths(t: ExecutionContext, page: Page, name: string): Promise<void> {
+  for (const width of [390, 1_400]) {
+    await page.setViewportSize({ width, height: 900 })
+    t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0, `${name} ${width}`)
+    if (pictures) await page.screenshot({ path: `${pictures}/${name}-${width}.png`, fullPage: true })
+  }
+}
+
+test('a job is one line that opens to 10,000 keys, which are sent only while it is open', async (t) => {
+  await using own = await createSteadyCluster(3, { logger: {} })
+  const [observer, ...workers] = own.clusters as [Cluster, Cluster, Cluster]
+  const page = await newPage(t)
+  // The records of a running job. Its 10,000 real locks would cost a minute of CPU time.
+  const list = { token: 1, keys: pack(keysOf(10_000).map(digestOf)) }
+  reservedStateOf(observer, WORKERS_NAMESPACE).set(`${ANNOUNCEMENT_PREFIX}\0orders/seat`, list)
+  const namespace = { state: reservedStateOf(observer, LEADERS_NAMESPACE) }
+  const announcers = workers.map((worker) => new Leaders(worker, () => namespace))
+  for (const [at, key] of keysOf(10_000).entries()) announcers[at % 2]?.announce('', `orders/${key}`, 1)
+  workers[0].leadEach('orders', [], idle)
+  await workers[0].lock('export', PATIENT)
+  const requests: string[] = []
+  page.on('request', (request) => void requests.push(new URL(request.url()).pathname))
+  await page.goto((await observer.listen({ port: 0 })).url)
+  await page.getByText('10,000 keys, all have a worker').waitFor()
+  t.deepEqual(await page.locator('.workers > span').allTextContents(), ['m1: 5,000', 'm2: 5,000'])
+  await page.locator('.locks tr', { hasText: 'export' }).waitFor()
+  t.is(await page.locator('.locks tbody tr').count(), 1)
+  t.false(requests.includes('/v1/jobs/'))
+
+  await page.getByRole('button', { name: 'orders' }).click()
+  await page.getByText('10,000 shown').waitFor()
+  const listed = `[...document.querySelectorAll('.job li')].map((line) => line.firstChild.textContent)`
+  t.deepEqual(await page.evaluate(listed), keysOf(10_000))
+  await checkWidths(t, page, 'job')
+  await page.setViewportSize({ width: 390, height: 700 })
+  const last = page.locator('.job ol:last-child li:last-child')
+  // The browser lays out a block of keys only in a later frame, which can move the last key out of view again.
+  await until(() => last.scrollIntoViewIfNeeded().then(() => last.innerText()))
+  t.regex(await last.innerText(), /^p9999\s+m[12]$/)
+  if (pictures) await page.screenshot({ path: `${pictures}/job-end.png` })
+  await page.getByLabel('Search the keys of orders').fill('p999')
+  await page.getByText('11 shown').waitFor()
+  t.false(await page.locator('#problems').getByText('the job').isVisible())
+})
+
+const proxyTest = hasProxy ? test : ava.serial.skip
+
+proxyTest(
+  'behind a proxy with a path prefix, the page shows a stuck key and a stuck roster change',
+  async (t) => {
+    const storage = withStorage(t)
+    await using own = await createSteadyCluster(3, (i) => ({ ...storage(i), ...DEFAULT_DETECTION }))
+    await settleVoters(own.clusters)
+    makeSteady(await own.add())
+    const [observer, a, b, c] = own.clusters as [Cluster, Cluster, Cluster, Cluster]
+    const [name, database] = [MARKUP.replaceAll('/', ''), gate()]
+    t.teardown(database.open)
+    const stuck = a.leadEach(name, [MARKUP, 'p1'], (key, held) =>
+      key === MARKUP ? database.opened : idle(key, held),
+    )
+    await until(() => stuck.keys.length === 2)
+    const rosters = [a, c].map((member) => member.roster(MARKUP))
+    await Promise.all(rosters.map((roster) => roster.join(() => {}, PATIENT)))
+    await untilSettled(rosters, 'm1 m3')
+
+    const token = 'the-token-for-full-access'
+    const server = await observer.listen({ port: 0, token })
+    const page = await newPage(t)
+    const failed: string[] = []
+    page.on('pageerror', (error) => void failed.push(error.message))
+    page.on('response', (response) => void (response.status() === 404 && failed.push(response.url())))
+    await page.goto(await startProxy(t, server.port, '/ops/cluster'))
+    await page.getByLabel('This member requires a token').fill(token)
+    await page.keyboard.press('Enter')
+    await page.getByText('cluster: all 4 alive').waitFor()
+    await page.getByText('No change is pending.').waitFor()
+    await page.getByText('2 keys, all have a worker').waitFor()
+    t.false(await page.locator('#ring').isVisible())
+
+    // A member that has left is not dead, so only the roster shows that it is missing.
+    await c.leave()
+    await b.roster(MARKUP).join(() => {}, PATIENT)
+    b.leadEach(name, [MARKUP, 'p1'], idle)
+    void stuck.stop()
+    await page.getByText('A change is pending, and waits for m3.').waitFor()
+    await page.getByText('cluster: 3 alive, 1 missing').waitFor()
+    t.regex(await page.locator('.roster').innerText(), /Missing: m3\..*m2\s+joining\s+0\.0% → \d\d\.\d%/s)
+    await page.locator('#problems', { hasText: `the job ${name} has keys without a worker` }).waitFor()
+    await page.locator('.job .opens').click()
+    await page.getByLabel('only without a worker').check()
+    await page.locator('.job li', { hasText: `${MARKUP}no worker: still stopping on m1` }).waitFor()
+    t.is(await page.locator('.job li').count(), 1)
+    await checkWidths(t, page, 'stuck')
+
+    database.open()
+    await b.roster(MARKUP).remove('m3', PATIENT)
+    await page.getByText('2 keys, all have a worker').waitFor()
+    await page.getByText('cluster: all 3 alive').waitFor()
+    await until(async () => !/the job|the roster/.test(await page.locator('main').innerText()), {
+      everyMs: 200,
+    })
+    t.is(await page.locator('img').count(), 0)
+    t.deepEqual(failed, [])
+    await server.close()
+    await page.getByText('a proxy answered with the status 503').waitFor()
+  },
+)
+
+test('after a restart with default names, no page hides a death, until a replacement starts', async (t) => {
+  await using a = await Cluster.start({ logger: {} })
+  const start = () => Cluster.start({ seeds: [a.self.address], logger: {} })
+  await using b = await start()
+  await using c = await start()
+  const { name } = c.self
+  await a.waitFor({ members: 3, ...PATIENT })
+  await c.stop()
+  await until(() => a.member(name)?.liveness === 'dead')
+  await b.leave()
+  // A member that joins within a few seconds of a death still hears of it.
+  await (await start()).leave()
+  await sleep(5_000)
+  await using restarted = await start()
+  const [old, young] = [await newPage(t), await newPage(t)]
+  await old.goto((await a.listen({ port: 0 })).url)
+  await old.getByText('cluster: 2 alive, 1 dead').waitFor()
+
+  await young.addInitScript(`new MutationObserver(() => {
+    window.wasGreen ||= document.querySelector('#cluster.alive') !== null
+  }).observe(document, { subtree: true, attributes: true })`)
+  await young.goto((await restarted.listen({ port: 0 })).url)
+  await young.getByText('cluster: 2 alive, 1 missing').waitFor()
+  await young.getByText(`${name} is missing, according to ${a.self.name}`).waitFor()
+  await young.getByText('Only 2 of 3 members see each other.').waitFor()
+  t.false(await young.evaluate('window.wasGreen'))
+  await checkWidths(t, young, 'restarted')
+
+  await using _replacement = await start()
+  for (const page of [old, young]) await page.getByText('cluster: all 3 alive').waitFor()
+})
+
+test('the traffic includes messages, and the log explains each event in words', async (t) => {
+  await using own = await createSteadyCluster(2, { logger: {} })
+  const [self, other] = own.clusters as [Cluster, Cluster]
+  const page = await newPage(t)
+  const { url } = await self.listen({ port: 0 })
+  await page.goto(url)
+  await until(() => page.evaluate<boolean>('state.sample !== null'))
+  const totals = () => page.evaluate<[number, number]>('[state.sample.bytesSent, state.sample.bytesReceived]')
+  other.respond('echo', () => 'x'.repeat(500_000))
+  await self.request('m1', 'echo', 'x'.repeat(900_000), PATIENT)
+  await until(async () => (await totals())[1] > 500_000, { everyMs: 200 })
+  const [sent, received] = await totals()
+  t.true(sent > 900_000 && received < 900_000, `${sent} B sent, ${received} B received`)
+  t.regex((await hearsay(['info'], { HEARSAY_HTTP: url })).stdout, /^sent +(9\d\d|1)[.\d]* [kM]B/m)
+
+  const logged = Object.keys(EVENTS).filter((name) => !['problem', 'problemEnded', 'error'].includes(name))
+  t.deepEqual(await page.evaluate(`${JSON.stringify(logged)}.filter((name) => !(name in TEXTS))`), [])
+  internalsOf(self).log?.write('warn', { member: 'm0' }, 'declaredDead')
+  await page.locator('.log li', { hasText: 'other members declared this member dead' }).waitFor()
 })

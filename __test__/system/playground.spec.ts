@@ -176,6 +176,72 @@ serial('the drawn messages of each gossip style are those that the members count
   t.deepEqual(errors, [])
 })
 
+serial('the costs say when they are those of an earlier write, and Reset restores slow motion', async (t) => {
+  const { page, playground } = await open(t, 3, PHONE)
+  await playground.act({
+    type: 'configure',
+    settings: { ...COMPARED_STYLES['push-pull'], ...PATIENT, intervalMs: 200 },
+  })
+  const write = (value: string) => playground.act({ type: 'write', member: 'm1', key: 'color', value })
+  const row = page.locator('.costs tbody tr')
+  await write('red')
+  await row.getByText('3 B value', { exact: true }).waitFor()
+  await playground.act({ type: 'split' })
+  await write('yellow')
+  await page.locator('#panel-gossip .lead', { hasText: 'yellow' }).waitFor()
+  t.regex(await row.innerText(), /3 B value, an earlier write/)
+
+  await playground.act({ type: 'story', id: 'modes' })
+  const slow = page.getByLabel('Slow motion')
+  await until(async () => !(await slow.isChecked()))
+  await page.getByRole('button', { name: 'Reset' }).click()
+  await until(() => playground.view.stories.current === null)
+  t.true(await slow.isChecked())
+})
+
+serial('a selected button has a contrast of at least 4.5 in both color schemes', async (t) => {
+  const { page } = await open(t, 1)
+  const luminance = (color: string): number => {
+    const linear = (color.match(/\d+/g) ?? []).map((part) => ((Number(part) / 255 + 0.055) / 1.055) ** 2.4)
+    return sum([0.2126, 0.7152, 0.0722].map((weight, at) => weight * (linear[at] ?? Number.NaN)))
+  }
+  await page.locator('button[aria-pressed=true]').first().waitFor()
+  for (const colorScheme of ['light', 'dark'] as const) {
+    await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' })
+    const colors = await page.evaluate<string[]>(`{
+      for (const animation of document.getAnimations()) animation.cancel()
+      const { color, backgroundColor } = getComputedStyle(document.querySelector('button[aria-pressed=true]'))
+      ;[color, backgroundColor]
+    }`)
+    const both = colors.map((color) => luminance(color) + 0.05)
+    t.true(Math.max(...both) / Math.min(...both) >= 4.5, `${colorScheme}: ${colors}`)
+  }
+})
+
+serial('on a phone, the tables of the replicas cut no word, and shorten only long values', async (t) => {
+  const { page, playground } = await open(t, 2, PHONE)
+  await page.getByRole('tab', { name: 'Replicas' }).click()
+  const check = async (name: string): Promise<void> => {
+    const clipped = `[...document.querySelectorAll('html, #keys, .keys :is(th, td, code)')]
+      .filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.textContent)`
+    if (pictures) await page.screenshot({ path: `${pictures}/playground-${name}.png`, fullPage: true })
+    t.deepEqual([...new Set(await page.evaluate<string[]>(clipped))], ['x'.repeat(60)])
+  }
+  await playground.act({ type: 'split' })
+  for (const member of ['m1', 'm2'])
+    for (const [key, value] of [
+      ['color', 'yellow'],
+      ['x'.repeat(60), member.repeat(2)],
+    ] as const)
+      await playground.act({ type: 'write', member, key, value })
+  await page.getByText('version differs').waitFor()
+  await page.getByText('m2m2').first().waitFor()
+  await check('split')
+  await playground.act({ type: 'heal' })
+  await page.getByText('last written by').first().waitFor()
+  await check('healed')
+})
+
 serial('the page opens on gossip in motion, until any click or key', async (t) => {
   for (const takeOver of [
     (page: Page) => page.getByRole('tab', { name: 'Traffic' }).click(),

@@ -109,6 +109,54 @@ groups:
           summary: No member of {{ or $labels.cluster $labels.job }} leads {{ $labels.task }}
           description: The candidates have no quorum, none matches the filter, or the work exits immediately.
           runbook_url: https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#no-lock-is-granted
+      - alert: HearsayKeysWithoutWorker
+        # Keys are without a worker for a moment whenever they move. A partitioned member does not see the
+        # workers of the other side, so the best view counts.
+        expr: min by (job, namespace, cluster, space, name) (hearsay_job_unassigned_keys) > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} keys of the job {{ $labels.name }} have no worker"
+          description: "A function fails or ignores its signal, or there is no quorum. To see the keys, run: hearsay jobs"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/metrics.html#jobs-and-rosters
+      - alert: HearsayJobVanished
+        # A job is known only through its live workers. If you have removed the job, this ends within an hour.
+        expr: >-
+          max by (job, namespace, cluster, space, name) (last_over_time(hearsay_job_keys[1h])) > 0
+          unless max by (job, namespace, cluster, space, name) (hearsay_job_keys)
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: No member of {{ or $labels.cluster $labels.job }} works for the job {{ $labels.name }} any more
+          description: All its workers have stopped, so none of its keys runs.
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/metrics.html#jobs-and-rosters
+      - alert: HearsayRosterMemberMissing
+        expr: max by (job, namespace, cluster, roster, roster_member) (hearsay_roster_member_missing) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The roster {{ $labels.roster }} is missing {{ $labels.roster_member }}
+          description: "Its keys have one copy fewer. Restart it under its name, or remove it. For details, run: hearsay rosters"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/metrics.html#jobs-and-rosters
+      - alert: HearsayRosterChangeStuck
+        # A copy may take long, but that of a missing member makes no progress. Raise the hour for large stores.
+        expr: >-
+          max by (job, namespace, cluster, roster) (hearsay_roster_member_filling * hearsay_roster_member_missing) > 0
+          or (
+            min by (job, namespace, cluster, roster) (min_over_time(hearsay_roster_change_pending[1h])) > 0
+            and max by (job, namespace, cluster, roster) (hearsay_roster_change_pending offset 1h) > 0
+            and max by (job, namespace, cluster, roster) (hearsay_roster_change_pending) > 0
+          )
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The change of the roster {{ $labels.roster }} waits for a missing member, or for over an hour
+          description: "To see whom it waits for, run: hearsay rosters"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/metrics.html#jobs-and-rosters
       - alert: HearsayLocksLost
         expr: increase(hearsay_locks_lost_total[10m]) > 0
         labels:

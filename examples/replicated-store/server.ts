@@ -1,5 +1,5 @@
 // Any server serves any key: PUT /?key=a&value=1 and GET /?key=a. GET /replicas lists what this server holds.
-// GET /roster lists the servers, and DELETE /roster?name=a removes one.
+// GET /roster lists the servers, and DELETE /roster?name=a removes one. GET /readyz is the readiness probe.
 import { once } from 'node:events'
 import { createServer, type IncomingMessage } from 'node:http'
 import { join } from 'node:path'
@@ -12,13 +12,18 @@ const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on
 
 const seeds = SEEDS.split(/[\s,]+/).filter((seed) => seed !== '')
 const path = join(DATA_DIR, name)
-export const cluster = await Cluster.start({ name, bind: BIND, seeds, storage: { path } })
+// A server that starts alone with an empty disk must not begin a new, empty store.
+const bootstrapExpect = Math.floor(seeds.length / 2) + 1
+export const cluster = await Cluster.start({ name, bind: BIND, seeds, bootstrapExpect, storage: { path } })
 const store = await startStore(cluster, join(path, 'rows'))
+// The live page, /metrics and the API of the `hearsay` command.
+if (process.env.ADMIN_PORT) await cluster.listen({ port: Number(process.env.ADMIN_PORT) })
 
 async function handle({ method, url = '/' }: IncomingMessage): Promise<[status: number, body: unknown]> {
   const { pathname, searchParams } = new URL(url, 'http://localhost')
   const { key, value = '', name = '' } = Object.fromEntries(searchParams)
   const { roster } = store
+  if (pathname === '/readyz') return [cluster.health().ready ? 200 : 503, null]
   if (pathname === '/replicas')
     return [200, Object.fromEntries(store.items().map((item) => [item.key, item]))]
   if (pathname === '/roster') {

@@ -27,13 +27,21 @@ function defaultOf(name) {
   return own && `${own} as default`
 }
 
+/**
+ * Replaces each level of indentation, of `width` spaces, by a tab. That keeps the package small and readable.
+ *
+ * @type {(text: string, width: number) => string}
+ */
+const indentWithTabs = (text, width) =>
+  text.replace(/^ +/gm, (spaces) => spaces.replaceAll(' '.repeat(width), '\t'))
+
 /** Writes the type declarations for `require`. Those for `import` only re-export them, so that both have the same classes. */
 function declarations() {
   for (const name of readdirSync(DIST, { recursive: true, encoding: 'utf8' })) {
     if (!name.endsWith('.d.ts')) continue
     const file = join(DIST, name)
     const text = readFileSync(file, 'utf8').replace(/((?:from|import\() ?'\.\.?\/[\w/.-]+)\.js'/g, "$1.cjs'")
-    writeFileSync(file, text)
+    writeFileSync(file, indentWithTabs(text, 4))
     renameSync(file, file.replace(/\.d\.ts$/, '.d.cts'))
   }
   // Other declarations are not needed: TypeScript reads only those of the entries and what they import.
@@ -201,8 +209,10 @@ if (code === 0) {
     const { code: bare } = await transform(text, { minifyWhitespace: true, target: 'node20.19' })
     const how = { format: 'cjs', platform: 'node', target: 'node20.19', banner, supported }
     const { code } = await transform(bare, how)
+    // Without its formatting, code has an indented line only inside a template literal, which must not change.
+    const indented = /^ /m.test(bare) ? code : indentWithTabs(code, 2)
     // Tools that compare declarations with code look for the exports at the beginning of a line.
-    writeFileSync(path, code.replace(';__export(', ';\n__export('))
+    writeFileSync(path, indented.replace(';__export(', ';\n__export('))
   }
   writeFileSync(join(DIST, 'playground.html'), await playgroundPage(build))
   for (const name of entries) {

@@ -175,6 +175,17 @@ function eventTable(text) {
   return text.replace(/(?<=<!-- events -->\n).*?(?=<!--)/s, () => table)
 }
 
+/**
+ * Copies the table of codes from the hover text in `source` into a page.
+ *
+ * @type {(source: string) => (page: string) => string}
+ */
+const codeTable = (source) => (page) => {
+  const rows = read(source).match(/(?<=^ \* )\|.*/gm)
+  if (rows === null) throw new Error(`${source} has no table of codes`)
+  return page.replace(/(?<=<!-- codes -->\n).*?(?=<!--)/s, () => `\n${linked(rows.join('\n'))}\n\n`)
+}
+
 /** What is written, and how from its present text. */
 const files = {
   'ts/addon/events.ts': events,
@@ -184,6 +195,8 @@ const files = {
   'ts/options/check.ts': optionChecks,
   'docs/reference/options.md': optionTables,
   'docs/reference/api.md': eventTable,
+  'docs/reference/errors.md': codeTable('ts/common/errors.ts'),
+  'docs/reference/problems.md': codeTable('ts/health/problem-codes.ts'),
 }
 
 /** Writes the files that are out of date, or only names them. */

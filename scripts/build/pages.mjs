@@ -13,8 +13,10 @@ const read = (path) => readFileSync(join(ROOT, 'ts', path), 'utf8')
  * @returns {string}
  */
 export function livePage() {
-  const ring = read('operation/http/ring-drawing.js').replace(/^export /m, '')
-  return read('operation/http/page.html').replace('<script src="ring-drawing.js">', () => `<script>${ring}`)
+  return read('operation/http/page.html').replace(
+    /<script src="([\w-]+\.js)">/g,
+    (_, name) => `<script>${read(`operation/http/${name}`).replace(/^export /m, '')}`,
+  )
 }
 
 /**

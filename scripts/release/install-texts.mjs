@@ -14,28 +14,26 @@ const SPECIFIER = name === 'hearsay' ? name : `hearsay@npm:${name}`
 const NEEDS = 'Node.js 20.19 or later on Linux, macOS or Windows'
 
 const BUILD = shellBlock(
-  ['npm run setup', 'npm run pack', 'cd ../my-app && npm install ../hearsay/hearsay-0.2.0.tgz'].join('\n'),
+  ['npm run setup', 'npm run pack', 'cd ../my-app && npm install ../hearsay/hearsay-0.3.0.tgz'].join('\n'),
 )
 
 const RELEASES = {
   before: 'No version is on npm yet, so releases are commits that you build yourself.',
-  after: `Releases are published on npm as \`${name}\`. Those before 0.2.0 are commits of the repository.`,
+  after: `Releases are published on npm as \`${name}\`. Those before 0.3.0 are commits of the repository.`,
 }
 
 /** For each file the texts for the time before and after the first release. */
 const TEXTS = {
   'README.md': {
-    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes [about 3 minutes on two cores](docs/production/toolchains.md#build-times). Run these commands in a clone of this repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
+    before: `hearsay is not on npm yet, so you build it from a clone of its repository. You need ${NEEDS}, Rust 1.90 or later, and a C compiler. The build takes [a few minutes](docs/production/toolchains.md#build-times), and runs [only on the platform that built it](docs/production/toolchains.md#building-for-a-container). Run these commands in the clone, with your project \`my-app\` beside it:
 
-${BUILD}
-
-\`npm install --allow-git=root git+URL\` with the URL of this repository does the same [in one step](docs/production/toolchains.md#installing-from-git). The package runs only on the platform that built it, unless you [add a Linux binary](docs/production/toolchains.md#building-for-a-container). You need ${NEEDS}.`,
+${BUILD}`,
     after: `${shellBlock(`npm install ${SPECIFIER}`)}
 
 You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,
   },
   'docs/start/getting-started.md': {
-    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes [about 3 minutes on two cores](../production/toolchains.md#build-times). Run these commands in a clone of its repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
+    before: `hearsay is not on npm yet, so you build it from a clone of its repository. You need ${NEEDS}, Rust 1.90 or later, and a C compiler. The build takes [a few minutes](../production/toolchains.md#build-times), and runs [only on the platform that built it](../production/toolchains.md#building-for-a-container). Run these commands in the clone, with your project \`my-app\` beside it:
 
 ${BUILD}`,
     after: shellBlock(`npm install ${SPECIFIER}`),
@@ -45,8 +43,8 @@ ${BUILD}`,
   'examples/deployment/Dockerfile': {
     before: `# hearsay is not on npm yet: put the packed file here. It needs a binary for this image, which a build on
 # macOS or Windows lacks: see docs/production/toolchains.md#building-for-a-container.
-COPY hearsay-0.2.0.tgz ./
-RUN npm install --no-audit --no-fund express@5 ./hearsay-0.2.0.tgz`,
+COPY hearsay-0.3.0.tgz ./
+RUN npm install --no-audit --no-fund express@5 ./hearsay-0.3.0.tgz`,
     after: `RUN npm install --no-audit --no-fund express@5 ${SPECIFIER}`,
   },
 }

@@ -3,13 +3,14 @@
 //
 // `npm run pack` and a release rewrite a copy of the pages. npm itself packs the clone's own files, so its scripts call this file:
 //
-//   node scripts/release/links.mjs prepack    writes the URLs into the clone's pages
-//   node scripts/release/links.mjs postpack   makes them relative again, also after an interrupted `npm pack`
+//   node scripts/release/links.mjs prepack    writes the URLs into the clone's pages, and disables the script `prepare`
+//   node scripts/release/links.mjs postpack   undoes both, also after an interrupted `npm pack`
 //   node scripts/release/links.mjs prepare    writes the URLs if this is the temporary clone of an install from Git
 import { accessSync, constants, readFileSync, writeFileSync } from 'node:fs'
 import { join, posix, resolve } from 'node:path'
 import { filesIn, manifest, REPOSITORY, replaceLinks, urlOf } from '../../docs/.vitepress/pages.mjs'
 import { isMain, ROOT } from '../build/tools.mjs'
+import { setPrepareScript } from './prepare-script.mjs'
 
 /** @type {string[]} */
 const FILES = manifest.files
@@ -79,4 +80,5 @@ if (isMain(import.meta.url) && !precedesOwnPack()) {
   if (script === 'prepack') checkDestination()
   if (script === 'postpack') convertLinks(ROOT, forRepository)
   else if (script === 'prepack' || isTemporaryClone()) convertLinks(ROOT, forPackage)
+  if (script !== 'prepare') setPrepareScript(ROOT, script === 'postpack')
 }

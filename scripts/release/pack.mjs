@@ -1,5 +1,5 @@
 // `npm run pack [-- DIRECTORY]`: packs the library with this machine's binary, and prints the name of the file. Unlike `npm pack` it leaves
-// out the scripts that only a clone needs, of which npm would warn at the installation.
+// out the scripts that only a clone needs, and changes no file of the clone.
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join, resolve } from 'node:path'

@@ -30,7 +30,7 @@ export type PlainEvent =
   | { type: 'memberForgotten' }
   | { type: 'changed'; change: RawChange }
   | { type: 'partitionHealed'; healed: PartitionHealed }
-  | { type: 'seedFailed'; seed: string; reason: string }
+  | { type: 'seedFailed'; seed: string; reason: string; isBeyondLoopback: boolean }
   | { type: 'joinEnded'; joined: boolean }
   | { type: 'nameConflict'; member: Member }
   | { type: 'rejoined'; dropped: number }
@@ -38,7 +38,7 @@ export type PlainEvent =
   | { type: 'leaveEnded' }
   | { type: 'lagged'; events: number; changes: number; messages: number; direct: number; overflowed: number }
   | { type: 'started' }
-  | { type: 'startFailed'; code: string; message: string }
+  | { type: 'startFailed'; code: string; message: string; option: string; isDirectoryLocked: boolean }
   | { type: 'failed'; reason: string }
   | { type: 'stopped' }
   | { type: 'broadcast'; message: RawMessage }
@@ -53,8 +53,9 @@ export type PlainEvent =
   | { type: 'ready'; member: Member }
   | { type: 'otherCluster'; address: string; member: string }
   | { type: 'problems' }
-  | { type: 'writesUnconfirmed'; writes: number }
+  | { type: 'writesUnconfirmed'; writes: number; isIsolated: boolean }
   | { type: 'declaredDead'; member: Member }
+  | { type: 'writesUnsaved'; changes: number }
   | { type: 'adopt'; stream: number; fd: number }
   | { type: 'drained' }
   | { type: 'addressChosen'; address: string; why: string }
@@ -76,7 +77,12 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
     case 10:
       return { type: 'partitionHealed', healed: reader.healed() }
     case 11:
-      return { type: 'seedFailed', seed: reader.text(), reason: reader.text() }
+      return {
+        type: 'seedFailed',
+        seed: reader.text(),
+        reason: reader.text(),
+        isBeyondLoopback: reader.flag(),
+      }
     case 12:
       return { type: 'joinEnded', joined: reader.flag() }
     case 13:
@@ -99,7 +105,13 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
     case 18:
       return { type: 'started' }
     case 19:
-      return { type: 'startFailed', code: reader.text(), message: reader.text() }
+      return {
+        type: 'startFailed',
+        code: reader.text(),
+        message: reader.text(),
+        option: reader.text(),
+        isDirectoryLocked: reader.flag(),
+      }
     case 20:
       return { type: 'failed', reason: reader.text() }
     case 21:
@@ -135,9 +147,11 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
     case 33:
       return { type: 'problems' }
     case 34:
-      return { type: 'writesUnconfirmed', writes: reader.number() }
+      return { type: 'writesUnconfirmed', writes: reader.number(), isIsolated: reader.flag() }
     case 35:
       return { type: 'declaredDead', member: reader.member() }
+    case 36:
+      return { type: 'writesUnsaved', changes: reader.number() }
     case 40:
       return { type: 'adopt', stream: reader.number(), fd: reader.number() }
     case 41:

@@ -48,7 +48,11 @@ export interface Finding {
   member: string
   address: string
   detail: string
+  /** Tells cases of one code apart. Unlike `detail` and `facts`, it is not shown to users. */
+  reason?: 'beyond-loopback' | 'name-reused' | undefined
   facts: Record<string, number>
+  /** The shell command of the remedy, if it depends on names that only a probe knows. */
+  command?: string | undefined
 }
 
 const LIVENESS_BY_CODE: readonly Liveness[] = ['alive', 'alive', 'suspect', 'dead', 'left']
@@ -162,8 +166,9 @@ export class Reader {
   finding(): Finding {
     const [code, own, member] = [this.text(), this.flag(), this.text()]
     const [address, detail] = [this.text(), this.text()]
+    const reason = (this.text() || undefined) as Finding['reason']
     const facts = Object.fromEntries(this.#readList(() => [this.text(), this.number()] as const))
-    return { code, own, member, address, detail, facts }
+    return { code, own, member, address, detail, reason, facts }
   }
 
   healed(): PartitionHealed {

@@ -1,3 +1,22 @@
+// A hash ring assigns each key to one member, its *owner*. On a miss, a member queries the owner, which
+// returns either the value or a token that permits one load. Other readers wait for that load, which prevents
+// a stampede. Readers keep local copies, so a delete must reach every member. These modules make sure that no
+// member serves a value whose delete it has missed:
+//
+// - `deletes.ts` sends each delete to all members with this cache, in two rounds.
+// - `handshakes.ts` announces a new member before it caches anything. Gossip could not do that, because the
+//   member must know when every peer has learned of it. Handshakes travel by datagram, so they need no
+//   connections.
+// - `skipped.ts` lets deletes skip a member with a blocked event loop. That is safe because the member
+//   *resets* before it serves again: it drops its values and repeats its handshakes. `block-probe.ts` covers
+//   blocks that are not reported.
+// - `repair.ts` exchanges the missed deletes after a partition. If the log of deletes has overflowed, the
+//   members drop all values instead.
+// - `handover.ts` moves values to their new owners. A process that exits without `leave` cannot wait for
+//   acknowledgements, so values that it sends to another exiting member are lost.
+//
+// `__test__/simulation/cache-histories.spec.ts` runs these rules under random faults.
+
 import { attach } from '../common/attached.js'
 import type { CacheMetrics } from '../common/cache-metrics.js'
 import { show } from '../common/check.js'

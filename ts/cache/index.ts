@@ -53,6 +53,9 @@ type IfLoadChangedByJson<V> = [unknown] extends [V] ? unknown : IfChangedByJson<
  * resolves to `undefined` instead. Values are stored as JSON. `name` has 1 to 32 characters. Opening it again
  * in this process returns the same cache, and needs no options.
  *
+ * A key has 1 to 1,024 characters. A loaded value that exceeds the size limit of `set` is not shared, so each
+ * process loads it. Keep `limits.valueBytesMax` at 1 MiB or more, so that members can exchange large values.
+ *
  * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if the cache is already open with different
  * options.
  * @example

@@ -54,7 +54,11 @@ export interface CacheOptions {
    * milliseconds. Default 0.
    */
   staleMs?: number | undefined
-  /** Negative caching: how long a missing value is remembered, in milliseconds. Default 0. */
+  /**
+   * Negative caching: how long a missing value is remembered, in milliseconds. Default 0.
+   *
+   * If you set it, `delete` a key after you have created its database row.
+   */
   missingMs?: number | undefined
   /**
    * Memory limit for values in each process, in bytes including overhead. Beyond it, values are evicted.

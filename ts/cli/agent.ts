@@ -26,8 +26,34 @@ const MEMBERSHIP_EVENTS: ReadonlySet<string> = new Set([
   'memberRevived',
 ])
 
+/** Holds log lines back while the agent starts, because the live web page's URL must be the first line of output. */
+class HeldOutput {
+  readonly #output: Context['output']
+  #held: [line: { level: string }, text: string][] | undefined = []
+
+  constructor(output: Context['output']) {
+    this.#output = output
+  }
+
+  write<Line extends { level: string }>(line: Line, text: string): void {
+    if (this.#held === undefined) this.#output(line, text)
+    else this.#held.push([line, text])
+  }
+
+  release(): void {
+    for (const line of this.#held ?? []) this.#output(...line)
+    this.#held = undefined
+  }
+
+  /** Prints the warnings and errors of a start that has not finished, which may explain its failure. */
+  printProblems(): void {
+    for (const [line, text] of this.#held?.splice(0) ?? [])
+      if (line.level === 'warn' || line.level === 'error') this.#output(line, text)
+  }
+}
+
 /** A logger that prints lines at or above `--log-level`. */
-function createLogger(args: Args, colour: boolean, output: Context['output']): Logger {
+function createLogger(args: Args, colour: boolean, lines: HeldOutput): Logger {
   const name = args.text('log-level') ?? 'info'
   const least = LEVELS.indexOf(name)
   if (least < 0) throw new UsageError(`--log-level must be one of ${LEVELS.join(', ')}, got '${name}'`)
@@ -38,7 +64,7 @@ function createLogger(args: Args, colour: boolean, output: Context['output']): L
     // Keep the cluster and member names, so that log collectors can tell agents apart. Lines that the agent
     // logs itself have neither.
     const by = self === undefined ? {} : { cluster, self }
-    output({ ...line, fields: { ...by, ...fields } }, formatLogLine(line, colour))
+    lines.write({ ...line, fields: { ...by, ...fields } }, formatLogLine(line, colour))
   }
   const logger: Logger = Object.fromEntries(LEVELS.slice(least).map((level) => [level, write(level)]))
   const { debug, info } = logger
@@ -174,10 +200,48 @@ async function untilStopped(cluster: Cluster, signals: SignalHandler, log: Logge
 
 /** Rethrows an error of `listen`. If the port is taken, adds how to choose another. */
 function rethrowListenError(error: unknown): never {
-  const taken = error instanceof HearsayError && /EADDRINUSE/.test(error.message)
+  const taken =
+    error instanceof HearsayError && (error.cause as NodeJS.ErrnoException | undefined)?.code === 'EADDRINUSE'
   if (!taken) throw error
   const message = `${error.message}; choose another port with --http HOST:PORT, or use port 0 for a free one`
   throw new HearsayError(error.code, message, { cause: error })
+}
+
+async function runAgent({ args, colour, output }: Context, lines: HeldOutput): Promise<void> {
+  const url = httpAddress(args)
+  const http = parseAddress(url.replace(/^http:\/\//, '').replace(/\/$/, ''), 'http')
+  const log = createLogger(args, colour, lines)
+  const keysFile = args.text('keys-file')
+  const signals = new SignalHandler(log, keysFile)
+  for (const tag of namesWithSeveralValues(args.pairs('tag')))
+    log.warn?.({ tag }, 'this tag was given more than once: the last value is used')
+  for (const ignored of ignoredVariables(args))
+    log.warn?.(ignored, 'the agent does not read this variable: use the flag')
+  const keys = keysFile === undefined ? undefined : readKeys(keysFile)
+  const options = clusterOptionsFromArgs(args, keys)
+  const tokens = readTokens(findExposure(http.host, hasKeys(options)))
+  const cluster = await startReachable({ ...options, logger: log }, DEFAULT_PORT)
+  try {
+    signals.take(
+      cluster,
+      keysFile === undefined ? undefined : new KeysFollower(cluster, keysFile, keys ?? [], log),
+    )
+    const allowBackup = args.flag('allow-backup')
+    const listening = await cluster.listen({ ...http, ...tokens, allowBackup }).catch((error) => {
+      return signals.began ? undefined : rethrowListenError(error)
+    })
+    if (listening === undefined) return
+    const { url } = listening
+    const { name, address } = cluster.self
+    output(
+      { url, name, address, pid: process.pid },
+      `${paint(url, 'strong', colour)} member ${name} at ${address}\n`,
+    )
+    lines.release()
+    await untilStopped(cluster, signals, log)
+  } finally {
+    await cluster.leave()
+  }
 }
 
 const agent: Command = {
@@ -222,48 +286,12 @@ const agent: Command = {
     'allow-backup': { help: 'enable hearsay backup and restore, which read and write all namespaces' },
     'log-level': { value: 'LEVEL', help: 'minimum level: debug, info (default), warn, error' },
   },
-  async run({ args, colour, output }) {
-    const url = httpAddress(args)
-    const http = parseAddress(url.replace(/^http:\/\//, '').replace(/\/$/, ''), 'http')
-    // The live web page's URL must be the first line of output, so buffer log lines until it has been
-    // printed.
-    const held: Parameters<typeof output>[] = []
-    let isStarting = true
-    const log = createLogger(args, colour, (...line) => {
-      if (isStarting) held.push(line)
-      else output(...line)
-    })
-    const keysFile = args.text('keys-file')
-    const signals = new SignalHandler(log, keysFile)
-    for (const tag of namesWithSeveralValues(args.pairs('tag')))
-      log.warn?.({ tag }, 'this tag was given more than once: the last value is used')
-    for (const ignored of ignoredVariables(args))
-      log.warn?.(ignored, 'the agent does not read this variable: use the flag')
-    const keys = keysFile === undefined ? undefined : readKeys(keysFile)
-    const options = clusterOptionsFromArgs(args, keys)
-    const tokens = readTokens(findExposure(http.host, hasKeys(options)))
-    const cluster = await startReachable({ ...options, logger: log }, DEFAULT_PORT)
+  async run(context) {
+    const lines = new HeldOutput(context.output)
     try {
-      signals.take(
-        cluster,
-        keysFile === undefined ? undefined : new KeysFollower(cluster, keysFile, keys ?? [], log),
-      )
-      const allowBackup = args.flag('allow-backup')
-      const listening = await cluster.listen({ ...http, ...tokens, allowBackup }).catch((error) => {
-        return signals.began ? undefined : rethrowListenError(error)
-      })
-      if (listening === undefined) return
-      const { url } = listening
-      const { name, address } = cluster.self
-      output(
-        { url, name, address, pid: process.pid },
-        `${paint(url, 'strong', colour)} member ${name} at ${address}\n`,
-      )
-      isStarting = false
-      for (const line of held) output(...line)
-      await untilStopped(cluster, signals, log)
+      await runAgent(context, lines)
     } finally {
-      await cluster.leave()
+      lines.printProblems()
     }
   },
 }

@@ -12,7 +12,8 @@ import {
 import { CommandFailed } from './args.js'
 import { ErrorResponse } from './client.js'
 import type { InputFile } from './data-file.js'
-import { type JsonRecord, lineError, readRecords } from './records.js'
+import { lineError } from './json-file.js'
+import { type JsonRecord, readRecords } from './records.js'
 import { show } from './text.js'
 
 /** An entry of a backup, and its line in the file. */

@@ -1,6 +1,8 @@
 import type { RequestOptions as HttpOptions, IncomingMessage } from 'node:http'
 import { text as readText } from 'node:stream/consumers'
 import { attempt, messageOf } from '../common/errors.js'
+import { type HttpReason, withReason } from '../common/reasons.js'
+import { version } from '../common/version.js'
 import { CommandFailed, UsageError } from './args.js'
 
 /** One server-sent event. */
@@ -29,6 +31,19 @@ export class ErrorResponse extends Error {
     this.status = status
     this.code = code
   }
+}
+
+interface ErrorBody {
+  readonly code?: string
+  readonly message?: string
+  readonly reason?: HttpReason
+}
+
+/** Members up to 0.2.0 send no reason. Their messages are released, so they can no longer change. */
+function reasonOfOlderMember(message: string): HttpReason | undefined {
+  if (message === 'no such path') return { is: 'unknown-path' }
+  const [, index, cause] = /^entries\[(\d+)\]: (.*)$/s.exec(message) ?? []
+  return cause === undefined ? undefined : { is: 'rejected-entry', index: Number(index), cause }
 }
 
 /**
@@ -73,6 +88,8 @@ async function send(url: URL, options: HttpOptions, body?: string): Promise<Inco
   const { request } = await (url.protocol === 'https:' ? import('node:https') : import('node:http'))
   const headers = {
     ...options.headers,
+    // Gateways and firewalls reject requests without it.
+    'user-agent': `hearsay/${version()}`,
     // After its event loop was blocked, a member may close an idle connection on which the next request has
     // already arrived.
     connection: 'close',
@@ -157,20 +174,21 @@ export class Client {
     const { statusCode: status = 0 } = response
     if (status >= 200 && status < 300) return response
     const text = await readText(response)
-    let error: { code?: string; message?: string } | undefined
+    let error: ErrorBody | undefined
     try {
-      error = (JSON.parse(text) as { error?: { code?: string; message?: string } }).error
+      error = (JSON.parse(text) as { error?: ErrorBody }).error
     } catch {
       // The response is not from a member, but from a proxy or another server.
     }
     const message = error?.message ?? `${this.#base.href} answered ${status}; is it a hearsay member?`
+    const reason = error?.reason ?? reasonOfOlderMember(message)
     const hint =
       status === 401
         ? ' (set HEARSAY_TOKEN)'
-        : message === 'no such path'
+        : reason?.is === 'unknown-path'
           ? `: /${path.split('?')[0]}; the member runs an older release, or the path in --http is wrong`
           : ''
-    throw new ErrorResponse(status, error?.code ?? `HTTP_${status}`, message + hint)
+    throw withReason(new ErrorResponse(status, error?.code ?? `HTTP_${status}`, message + hint), reason)
   }
 
   /**

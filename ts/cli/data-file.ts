@@ -65,7 +65,8 @@ const checkedStdout: Sink = (data) =>
 
 /**
  * Until the returned function is called, a termination signal removes the file and exits the process. The
- * removal waits for `created`, because a pending `open` could otherwise create the file afterwards.
+ * removal waits for `created`, because a pending `open` could otherwise create the file afterwards. SIGKILL or a
+ * power failure leaves the file behind.
  */
 function removeOnSignal(path: string, created: () => Promise<unknown>): () => void {
   const handle = (signal: NodeJS.Signals): void => {

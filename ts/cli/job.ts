@@ -35,6 +35,9 @@ function killGroupOnCrash(group: number): () => void {
  *
  * The command normally gets its own session, which identifies these processes. On a terminal that would break
  * password prompts and Ctrl-Z, so the command stays in this session and its descendants are tracked instead.
+ *
+ * A daemon that starts its own session is not terminated. On a terminal and on Windows, neither is a background
+ * process whose parent exits immediately.
  */
 export class Job {
   readonly command: ChildProcess

@@ -12,8 +12,10 @@ import {
   writeFileSync,
   writeSync,
 } from 'node:fs'
-import { attempt, HearsayError, messageOf } from '../common/errors.js'
-import { keys as checkKeys } from '../options/check.js'
+import { resolve } from 'node:path'
+import { attempt, messageOf } from '../common/errors.js'
+import { quoteForShell } from '../common/plain.js'
+import { encryptionKey } from '../options/check.js'
 import { readText } from './text-file.js'
 
 /** Reads a keys file: one base64 key per line, of which the first encrypts. `#` starts a comment. */
@@ -28,17 +30,11 @@ export function readKeys(path: string): string[] {
   for (const [at, line] of text.split(/\r\n?|\n/).entries()) {
     const key = line.replace(/#.*/s, '').trim()
     if (key === '') continue
-    try {
-      checkKeys([key], 'keys')
-    } catch (error) {
-      throw new HearsayError(
-        'ERR_HEARSAY_OPTION',
-        messageOf(error).replace('keys[0]', () => `${path}, line ${at + 1}: a key`),
-      )
-    }
+    encryptionKey(key, `${path}, line ${at + 1}: a key`)
     keys.push(key)
   }
-  if (keys.length === 0) throw new Error(`${path} contains no key; generate one: hearsay keygen > ${path}`)
+  if (keys.length === 0)
+    throw new Error(`${path} contains no key; generate one: hearsay keygen > ${quoteForShell(resolve(path))}`)
   return keys
 }
 

@@ -64,7 +64,7 @@ export const locks: Command = {
   name: 'locks',
   summary: 'lists lock holders, waiters, leaders and voters',
   details:
-    'Queries each member for its locks. A holder or waiter is marked as blocked if its event loop does not answer. Members whose locks are unknown are listed below the locks. The voters follow, with the coordinator first. A blocked voter or coordinator still does its work. HOST is an ID that members on one machine share.',
+    'Queries each member for its locks. A holder or waiter is marked as blocked if its event loop does not answer. Members whose locks are unknown are listed below the locks. The voters follow, with the coordinator first. A blocked voter or coordinator still does its work. HOST is an ID that members on one machine share. The keys of leadEach are listed by hearsay jobs instead.',
   async run({ client, colour, output }) {
     const found = await client.request<LocksAnswer>('v1/locks')
     const voters = found.voters.length === 0 ? '' : `\n${formatVoters(found, colour)}`

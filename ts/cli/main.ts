@@ -103,8 +103,6 @@ async function findCommand(argv: readonly string[]): Promise<{ command: Command;
   const two = argv.slice(0, 2).join(' ')
   const command = commands.find(({ name }) => name === two) ?? commands.find(({ name }) => name === first)
   if (command !== undefined) return { command, rest: argv.slice(command.name.split(' ').length) }
-  if (two === 'storage downgrade')
-    throw new UsageError('this release cannot write format 1: run storage downgrade of release f6dd593a')
   const names = commands.map(({ name }) => name)
   const family = names.filter((name) => name.startsWith(`${first} `))
   if (family.length > 0 && (second === undefined || second.startsWith('-')))

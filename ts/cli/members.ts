@@ -9,6 +9,8 @@ import type { Health } from '../health/health.js'
 import type { DescribedMember as Shown } from '../operation/http/members.js'
 import { CommandFailed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
+import { jobs } from './jobs.js'
+import { rosters } from './rosters.js'
 import { type Cell, paint, show, type Tone, table } from './text.js'
 
 const LIVENESS_TONES: Readonly<Record<Member['liveness'], Tone>> = {
@@ -254,12 +256,12 @@ const info: Command = {
     const found = await context.client.request<InfoResponse>('v1/info')
     if (context.json) return context.printJson(found)
     const { metrics } = found
-    const { members: seen = {}, traffic = {}, store = {}, clock = {}, detector = {} } = metrics
+    const { members: seen = {}, traffic = {}, socket = {}, store = {}, clock = {}, detector = {} } = metrics
     const tags = Object.entries(found.tags).map(([key, value]) => `${key}=${value}`)
     const dropped = Object.entries(metrics.dropped ?? {}).filter(([, count]) => count > 0)
     const passed = (way: 'Sent' | 'Received'): string => {
-      const total = bytes((traffic[`bytes${way}`] ?? 0) + (traffic[`frameBytes${way}`] ?? 0))
-      return `${total} in ${traffic[`datagrams${way}`]} datagrams and ${traffic[`frames${way}`]} frames`
+      const total = bytes((socket[`datagramBytes${way}`] ?? 0) + (socket[`frameBytes${way}`] ?? 0))
+      return `${total} in ${traffic[`datagrams${way}`]} datagrams, ${traffic[`frames${way}`]} frames and the streams of messages`
     }
     const rows: [string, string][] = [
       ['name', found.name],
@@ -335,4 +337,4 @@ const monitor: Command = {
   },
 }
 
-export const memberCommands: readonly Command[] = [members, watch, info, health, monitor]
+export const memberCommands: readonly Command[] = [members, watch, jobs, rosters, info, health, monitor]

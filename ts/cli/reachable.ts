@@ -1,5 +1,6 @@
 import { Cluster } from '../cluster.js'
 import { isLoopbackRejection } from '../members/loopback.js'
+import { isLoopback } from '../options/check.js'
 import type { ClusterOptions } from '../options/options.js'
 
 /** The host to bind for these seeds: loopback if all are on loopback, and IPv6 if any of them needs it. */
@@ -12,17 +13,24 @@ function hostFor(seeds: readonly string[]): string {
 const wildcardFor = (seeds: readonly string[]): string =>
   seeds.some((seed) => seed.startsWith('[')) ? '[::]' : '0.0.0.0'
 
+/** Another machine can join a peer with a network address at any time, and a member on loopback must then leave. */
+const mayBeExpelled = (cluster: Cluster): boolean =>
+  isLoopback(cluster.self.address) && cluster.members().some(({ address }) => !isLoopback(address))
+
 /**
  * Starts a member that its cluster can reach. Unless `options` has `bind`, the member listens on `port`: on
- * loopback if the whole cluster runs on this machine, and otherwise on all interfaces.
+ * loopback if the whole cluster does, and otherwise on all interfaces.
  */
 export async function startReachable(options: ClusterOptions, port: number): Promise<Cluster> {
   if (options.bind !== undefined) return await Cluster.start(options)
   const seeds = Array.isArray(options.seeds) ? options.seeds : []
   try {
-    return await Cluster.start({ ...options, bind: `${hostFor(seeds)}:${port}` })
+    const cluster = await Cluster.start({ ...options, bind: `${hostFor(seeds)}:${port}` })
+    // Without `keys`, a member may not listen on all interfaces.
+    if (options.keys === undefined || !mayBeExpelled(cluster)) return cluster
+    await cluster.leave()
   } catch (error) {
     if (!isLoopbackRejection(error)) throw error
-    return await Cluster.start({ ...options, bind: `${wildcardFor(seeds)}:${port}` })
   }
+  return await Cluster.start({ ...options, bind: `${wildcardFor(seeds)}:${port}` })
 }

@@ -3,7 +3,8 @@ import { attempt } from '../common/errors.js'
 import { isRecord } from '../common/shapes.js'
 import { CommandFailed } from './args.js'
 import type { InputFile } from './data-file.js'
-import { decoderFor, UNKNOWN_ENCODING } from './text-file.js'
+import { decodeValidLines, lastLineOf, lineError, parseJson, UNKNOWN_ENCODING } from './json-file.js'
+import { decoderFor } from './text-file.js'
 
 /** Maximum characters of one line. This is enough for the largest value that a member can accept, in base64. */
 const LINE_LENGTH_MAX = 24 << 20
@@ -21,33 +22,29 @@ export interface JsonRecord {
   readonly fields: Fields
 }
 
-/** The error for a line of the input. */
-export const lineError = (line: number, message: string): CommandFailed =>
-  new CommandFailed(`line ${line}: ${message}`)
-
-/** Yields the text of a file in pieces. */
-async function* decode(chunks: Chunks): AsyncGenerator<string> {
+/** Yields the text of a file in pieces. At a line with invalid bytes, it yields undefined. */
+async function* decode(chunks: Chunks): AsyncGenerator<string | undefined> {
   let decoder: ReturnType<typeof decoderFor> | undefined
   let start: Uint8Array = new Uint8Array()
-  const textOf = (bytes: Uint8Array, stream: boolean): string => {
+  function* piecesOf(bytes: Uint8Array, isLast: boolean): Generator<string | undefined> {
     decoder ??= decoderFor(bytes, true)
-    const text = attempt(() => decoder?.decode(bytes, { stream }))
-    // UTF-32, and UTF-16 without a byte order mark, decode to NUL characters, which JSON never has.
-    if (text === undefined || text.includes('\0')) throw new CommandFailed(UNKNOWN_ENCODING)
-    return text
+    const { text, isValid } = decodeValidLines(decoder, bytes, isLast)
+    yield text
+    if (!isValid) yield undefined
   }
   for await (const chunk of chunks) {
     // A pipe can deliver less than a byte order mark.
     if (decoder === undefined) start = Buffer.concat([start, chunk])
-    if (start.length >= 2) yield textOf(decoder === undefined ? start : chunk, true)
+    if (start.length >= 2) yield* piecesOf(decoder === undefined ? start : chunk, false)
   }
-  yield textOf(decoder === undefined ? start : new Uint8Array(), false)
+  yield* piecesOf(decoder === undefined ? start : new Uint8Array(), true)
 }
 
 /** Yields the lines of a text, in groups. `node:readline` is no option: it also splits at U+2028, which JSON allows. */
-async function* splitLines(pieces: AsyncIterable<string>): AsyncGenerator<string[]> {
+async function* splitLines(pieces: AsyncIterable<string | undefined>): AsyncGenerator<string[]> {
   let [rest, count, endsInReturn] = ['', 0, false]
   for await (const piece of pieces) {
+    if (piece === undefined) throw lineError(count + 1, UNKNOWN_ENCODING)
     if (piece === '') continue
     const lines = (endsInReturn && piece.startsWith('\n') ? piece.slice(1) : piece).split(/\r\n?|\n/)
     endsInReturn = piece.endsWith('\r')
@@ -74,7 +71,7 @@ export async function* readRecords(chunks: Chunks): AsyncGenerator<JsonRecord, v
       if (!isRecord(fields))
         throw lineError(
           line,
-          'expected one whole JSON object on each line (JSON Lines), without comments, trailing commas or NaN',
+          'expected one whole JSON object on each line (JSON Lines), without comments, trailing commas or NaN. Convert indented objects with: jq -c . FILE',
         )
       yield { line, text, fields }
     }
@@ -83,18 +80,18 @@ export async function* readRecords(chunks: Chunks): AsyncGenerator<JsonRecord, v
 
 /** Reads a file that is one JSON array; undefined if the file does not begin with a bracket. */
 export async function readArray(chunks: Chunks): Promise<{ text: string; elements: unknown[] } | undefined> {
-  let text = ''
+  let [text, hasBegun] = ['', false]
   for await (const piece of decode(chunks)) {
-    const isFirst = text === ''
-    text += isFirst ? piece.trimStart() : piece
-    if (isFirst && /^[^[]/.test(text)) return undefined
+    if (piece === undefined) throw lineError(lastLineOf(text), UNKNOWN_ENCODING)
+    // Leading line ends stay for the line numbers. The parser rejects other white space, such as a byte order mark.
+    text += hasBegun ? piece : piece.replace(/^\s+/, (space) => space.replace(/[^\r\n]/g, ''))
+    if (!hasBegun && /^\s*[^\s[]/.test(piece)) return undefined
+    hasBegun ||= piece.includes('[')
     if (text.length > ARRAY_LENGTH_MAX)
       throw new CommandFailed("the array is longer than 128 MiB: convert it to JSON Lines, with jq -c '.[]'")
   }
-  if (text === '') return undefined
-  const elements: unknown[] | undefined = attempt(() => JSON.parse(text))
-  if (elements !== undefined) return { text, elements }
-  throw new CommandFailed(
-    'the file begins an array, but is not valid JSON: it may be truncated, or have comments, trailing commas or NaN',
-  )
+  if (!hasBegun) return undefined
+  const invalid =
+    'the file begins an array, but is not valid JSON: it may be truncated, or have comments, trailing commas or NaN'
+  return { text, elements: parseJson(text, invalid) as unknown[] }
 }

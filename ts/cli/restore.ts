@@ -42,8 +42,6 @@ class Restore {
     this.#showHeader(backup)
     const target = await this.#request([], { dryRun: true })
     const { stored, cluster, free } = target
-    if (free === undefined)
-      throw new CommandFailed('the member runs an unsupported release: upgrade it first')
     if (backup.cluster !== undefined && backup.cluster !== cluster)
       this.#warn(
         `the backup is of the cluster '${backup.cluster}', but this member's cluster is '${cluster}'`,

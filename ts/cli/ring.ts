@@ -3,7 +3,7 @@ import type { RingShares, RosterAnswer } from '../operation/http/ring.js'
 import { CommandFailed, tagQueryParameters, UsageError } from './args.js'
 import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
-import { table } from './text.js'
+import { percent, table } from './text.js'
 
 type Query = [string, string][]
 
@@ -27,7 +27,7 @@ async function printShares({ client, json, colour, print, printJson }: Context, 
   const largest = Math.max(...found.shares.map(({ share }) => share))
   const rows = found.shares.map(({ name, share }) => [
     plain(name),
-    `${(share * 100).toFixed(share < 0.01 ? 2 : 1)}%`,
+    percent(share),
     '█'.repeat(Math.round((share / largest) * BAR_WIDTH)),
   ])
   print(table(['MEMBER', 'PRIMARY SHARE', ''], rows, colour))
@@ -80,7 +80,7 @@ export const ringCommand: Command = {
   details: [
     'The result matches cluster.ring() with the same options.',
     'A share counts only the keys whose primary owner is the member, also with --owners.',
-    'With --roster, it shows the members of cluster.roster(NAME), or the owners of a key in that roster.',
+    'With --roster, it shows the members of cluster.roster(NAME), or the owners of a key in that roster. For its shares, see hearsay rosters.',
   ].join('\n'),
   options: {
     owners: { value: 'N', help: 'number of owners of KEY; default 3' },

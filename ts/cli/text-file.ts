@@ -3,10 +3,6 @@ import { readFileSync } from 'node:fs'
 import { getBOMEncoding, TextDecoder } from '@exodus/bytes/encoding-lite.js'
 import { attempt } from '../common/errors.js'
 
-/** The error for a file in any other encoding. */
-export const UNKNOWN_ENCODING =
-  'the file is compressed, binary or in an unknown encoding: save it as UTF-8 text'
-
 /** The decoder for a text whose first two or more bytes are `start`. With `fatal`, it throws for invalid bytes. */
 export const decoderFor = (start: Uint8Array, fatal: boolean): InstanceType<typeof TextDecoder> =>
   new TextDecoder(getBOMEncoding(start) ?? 'utf-8', { fatal })

@@ -22,6 +22,10 @@ export function show(value: unknown): string {
   return plain(typeof value === 'string' ? value : (JSON.stringify(value) ?? String(value)))
 }
 
+/** Formats a fraction from 0 to 1. */
+export const percent = (share: number): string =>
+  `${(share * 100).toFixed(share > 0 && share < 0.01 ? 2 : 1)}%`
+
 /** One cell of a table: text, or text with a tone. */
 export type Cell = string | readonly [text: string, tone: Tone]
 
@@ -48,7 +52,10 @@ export function table(
   colour: boolean,
 ): string {
   const widths = headings.map((heading, column) =>
-    Math.max(terminalWidth(heading), ...rows.map((row) => terminalWidth(textOf(row[column] ?? '')))),
+    rows.reduce(
+      (width, row) => Math.max(width, terminalWidth(textOf(row[column] ?? ''))),
+      terminalWidth(heading),
+    ),
   )
   const line = (cells: readonly Cell[], heading: boolean): string => {
     const parts = cells.map((cell, column) => {

@@ -1,6 +1,7 @@
 // Sends the entries of a file to a member in two passes: the first validates all of them, and the second
 // writes them.
 import { attempt, messageOf } from '../common/errors.js'
+import { reasonOf } from '../common/reasons.js'
 import { CommandFailed } from './args.js'
 import { ErrorResponse } from './client.js'
 import type { Context } from './command.js'
@@ -80,11 +81,12 @@ function locateError(
   error: unknown,
   batch: readonly UploadEntry[],
 ): { place: Place | undefined; reason: string } {
-  const [, index, reason = messageOf(error)] = /^entries\[(\d+)\]: (.*)$/s.exec(messageOf(error)) ?? []
+  const reason = reasonOf(error)
+  if (reason?.is === 'rejected-entry') return { place: batch[reason.index], reason: reason.cause }
   // A member rejects an oversized body before it reads the entries. Such an entry is alone in its batch.
   const isOversized =
     error instanceof ErrorResponse && (error.code === 'ERR_HEARSAY_VALUE' || error.status === 413)
-  return { place: batch[isOversized && batch.length === 1 ? 0 : Number(index)], reason }
+  return { place: isOversized && batch.length === 1 ? batch[0] : undefined, reason: messageOf(error) }
 }
 
 /**

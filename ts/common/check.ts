@@ -1,6 +1,7 @@
 import { inspect } from 'node:util'
 import { distance as levenshtein } from 'fastest-levenshtein'
 import { HearsayError, messageOf } from './errors.js'
+import { withReason } from './reasons.js'
 
 // Validators for single values. The validators for options and arguments are composed from these.
 
@@ -32,7 +33,8 @@ export function show(value: unknown): string {
  * printing a secret.
  */
 export function wrong(path: string, must: string, value: unknown, shown: string = show(value)): HearsayError {
-  return new HearsayError('ERR_HEARSAY_OPTION', `${path} must be ${must}, got ${shown}`)
+  const error = new HearsayError('ERR_HEARSAY_OPTION', `${path} must be ${must}, got ${shown}`)
+  return withReason(error, { is: 'invalid-option', path })
 }
 
 /** Builds the error for an invalid argument: "`name` must be `must`, got `value`". */

@@ -1,6 +1,7 @@
 import { types } from 'node:util'
 import { offAbort, onAbort } from './abort.js'
 import { brandAcrossCopies } from './per-process.js'
+import { reasonOf, withReason } from './reasons.js'
 import { queueMicrotask, sleep } from './timers.js'
 
 const CODES = [
@@ -37,42 +38,43 @@ const CODES = [
   'ERR_HEARSAY_INTERNAL',
 ] as const
 
+// `scripts/build/generate.mjs` copies this table into the manual.
 /**
  * The stable code of a {@link HearsayError}.
  *
- * | code | meaning |
- * |---|---|
- * | `ERR_HEARSAY_OPTION` | An option is invalid or unknown. The message starts with its path. |
- * | `ERR_HEARSAY_ARGUMENT` | An argument is invalid. |
- * | `ERR_HEARSAY_ADDON` | The native addon cannot be loaded, or has a different version. |
- * | `ERR_HEARSAY_VERSION` | An integration does not support the installed version of its library. |
- * | `ERR_HEARSAY_BIND` | The address is in use, not local, or not permitted. |
- * | `ERR_HEARSAY_RESOLVE` | A name in `bind` or `advertise` does not resolve. |
- * | `ERR_HEARSAY_NAME` | Reserved. An invalid `name` throws `ERR_HEARSAY_OPTION`. |
- * | `ERR_HEARSAY_NAME_CONFLICT` | Another live member has this name. |
- * | `ERR_HEARSAY_KEYS` | The encryption keys are unusable, or cannot be rotated this way. |
- * | `ERR_HEARSAY_KEY` | A state key, claim key or lock name is empty, too long or reserved. Or `spread` got an unknown key. |
- * | `ERR_HEARSAY_VALUE` | An encoded value, payload or answer exceeds `limits.valueBytesMax`. |
- * | `ERR_HEARSAY_TAGS` | The encoded tags exceed 512 bytes. |
- * | `ERR_HEARSAY_STORE_FULL` | The state has reached `limits.entriesMax` or `limits.storeBytesMax`, or memory is nearly exhausted. |
- * | `ERR_HEARSAY_QUOTA` | A write would exceed its namespace's `quota`. |
- * | `ERR_HEARSAY_STORAGE` | The storage directory is in use, read-only, full, damaged, or from another version or cluster. |
- * | `ERR_HEARSAY_OBSERVED` | `observe` is already watching 64 members. |
- * | `ERR_HEARSAY_CODEC` | A value or payload cannot be encoded or decoded. |
- * | `ERR_HEARSAY_TOPIC` | A topic is empty, over 256 bytes, or in the format reserved for namespaces. |
- * | `ERR_HEARSAY_BUSY` | There are too many topics, queries, requests, messages, namespaces or waiting calls. |
- * | `ERR_HEARSAY_UNKNOWN_MEMBER` | The member is unknown, has died or has left. |
- * | `ERR_HEARSAY_NO_ANSWER` | A member has no responder for a request, or did not answer a query in time. |
- * | `ERR_HEARSAY_RESPONDER` | The responder threw. `cause` has the `name`, `code` and `message` of its error. |
- * | `ERR_HEARSAY_TIMEOUT` | The call did not finish within its timeout. |
- * | `ERR_HEARSAY_NO_QUORUM` | A lock, claim or update timed out without a quorum. The message names the missing voters. |
- * | `ERR_HEARSAY_LOCK_LOST` | A lock was lost while its function ran, or before a fenced write. Also the abort reason of its `signal`. |
- * | `ERR_HEARSAY_STOPPED` | The member has left or stopped. |
- * | `ERR_HEARSAY_TIME` | A timestamp passed to a `PhiAccrualDetector` is not finite or goes backwards. |
- * | `ERR_HEARSAY_SEED` | A seed does not resolve or answer (`seedFailed`), or refuses this member (`spread`). |
- * | `ERR_HEARSAY_SYSTEM` | The operating system could not provide a thread, socket, file descriptor or random bytes. |
- * | `ERR_HEARSAY_LOAD` | A cache's `load` failed in another process, or requested the key that it was loading. |
- * | `ERR_HEARSAY_INTERNAL` | A bug in hearsay. |
+ * | code | meaning | what to do |
+ * |---|---|---|
+ * | `ERR_HEARSAY_OPTION` | An option is invalid or unknown. The message starts with its path. | Correct the option. |
+ * | `ERR_HEARSAY_ARGUMENT` | An argument is invalid. Methods of `state` and of counters also report invalid options with this code. | Correct the call. |
+ * | `ERR_HEARSAY_ADDON` | The native addon cannot be loaded, or has a different version. | Reinstall on the target platform (docs/production/toolchains.md#building-for-a-container). |
+ * | `ERR_HEARSAY_VERSION` | An integration does not support the installed version of its library. | Install a supported version (docs/production/toolchains.md#supported-library-versions). |
+ * | `ERR_HEARSAY_BIND` | The address is in use, not local, or not permitted. Or it is loopback in a cluster of several machines. | Choose another port or address. |
+ * | `ERR_HEARSAY_RESOLVE` | A name in `bind` or `advertise` does not resolve, or matches no interface. | Use an IP address, or fix DNS. |
+ * | `ERR_HEARSAY_NAME` | Reserved. | An invalid `name` throws `ERR_HEARSAY_OPTION`. |
+ * | `ERR_HEARSAY_NAME_CONFLICT` | Another live member has this name, or a roster has removed it. | Use unique names. For a roster, delete the member's data and call `forget`. |
+ * | `ERR_HEARSAY_KEYS` | The encryption keys are unusable, or a rotation would lock out members. | Rotate in three rounds (docs/production/security.md#key-rotation). |
+ * | `ERR_HEARSAY_KEY` | A state key, claim key or lock name is empty, too long or reserved. Or `spread` got an unknown key. | Choose another key. |
+ * | `ERR_HEARSAY_VALUE` | An encoded value, payload or answer exceeds its size limit. For `lock`, an earlier holder wrote such a value. | Send a reference, or raise `limits.valueBytesMax` on all members. |
+ * | `ERR_HEARSAY_TAGS` | The tags of a member or a cache value exceed their limits. | Put larger data in the shared state. |
+ * | `ERR_HEARSAY_STORE_FULL` | The state has reached a limit, or memory is nearly exhausted. | Delete keys, or raise the limit (docs/production/troubleshooting.md#the-state-is-full). |
+ * | `ERR_HEARSAY_QUOTA` | A write would exceed its namespace's `quota`. | Delete keys, or raise the quota. |
+ * | `ERR_HEARSAY_STORAGE` | The storage directory is in use, read-only, full, damaged, or from another cluster. | Fix the cause that the message names. |
+ * | `ERR_HEARSAY_OBSERVED` | `observe` is already watching 64 members. | Stop one observation. |
+ * | `ERR_HEARSAY_CODEC` | A value or payload cannot be encoded or decoded. | Convert the property that the message names (docs/reference/api.md#values). |
+ * | `ERR_HEARSAY_TOPIC` | A topic is empty, over 256 bytes, or in the format reserved for namespaces. | Choose another topic. |
+ * | `ERR_HEARSAY_BUSY` | There are too many topics, queries, requests, messages, namespaces or waiting calls. | Reduce the load and retry. |
+ * | `ERR_HEARSAY_UNKNOWN_MEMBER` | The member is unknown, has died or has left. | Choose another member. |
+ * | `ERR_HEARSAY_NO_ANSWER` | A member has no responder for a request, or did not answer a query in time. | Call `respond` on that member. |
+ * | `ERR_HEARSAY_RESPONDER` | The responder threw, or its answer could not be encoded. | Read the remote error in `cause`. |
+ * | `ERR_HEARSAY_TIMEOUT` | The call did not finish within its timeout. | Check `mayHaveRun` before you retry. |
+ * | `ERR_HEARSAY_NO_QUORUM` | A lock, claim or update timed out without a quorum. | Retry, or restore the quorum (docs/production/troubleshooting.md#no-lock-is-granted). |
+ * | `ERR_HEARSAY_LOCK_LOST` | A lock was lost while its function ran, or before a fenced write. | Stop the work, because another member may hold the lock. |
+ * | `ERR_HEARSAY_STOPPED` | The member has left or stopped. | If it stopped by itself, the message says why. |
+ * | `ERR_HEARSAY_TIME` | A timestamp passed to a `PhiAccrualDetector` is not finite or goes backwards. | Use `performance.now()`. |
+ * | `ERR_HEARSAY_SEED` | A seed does not resolve or answer, or rejects this member. For `leave`, a script's confirmed writes are lost for that reason. | Check `seeds`, `keys` and `cluster` (docs/production/troubleshooting.md#a-node-cannot-join-the-cluster). |
+ * | `ERR_HEARSAY_SYSTEM` | The operating system could not provide a thread, socket, file descriptor or random bytes. | Raise the process limits. |
+ * | `ERR_HEARSAY_LOAD` | A cache's `load` failed in another process, or requested the key that it was loading. | Check that process's log. The next `get` retries. |
+ * | `ERR_HEARSAY_INTERNAL` | A bug in hearsay stopped the member. | Report the bug, with the message. |
  */
 export type HearsayErrorCode = (typeof CODES)[number]
 
@@ -235,7 +237,7 @@ export function copyWithCurrentStack(error: unknown): unknown {
     same = new HearsayError(code, message, cause === undefined ? { mayHaveRun } : { cause, mayHaveRun })
   } else return error
   Error.captureStackTrace?.(same, copyWithCurrentStack)
-  return same
+  return withReason(same, reasonOf(error))
 }
 
 /** Awaits `promise`, and gives its error the stack of the awaiting code. */

@@ -35,3 +35,9 @@ export function quoteForShell(text: string): string {
   if (/^[\w.:@%+=,/][\w.:@%+=,/-]*$/.test(text)) return text
   return `${text.startsWith('-') ? '-- ' : ''}'${plain(text).replaceAll("'", "'\\''")}'`
 }
+
+/** Writes a flag with arbitrary text as its value, for a shell. */
+export function flagForShell(flag: string, text: string): string {
+  const quoted = quoteForShell(text)
+  return text.startsWith('-') ? `--${flag}=${quoted.slice('-- '.length)}` : `--${flag} ${quoted}`
+}

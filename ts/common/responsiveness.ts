@@ -26,7 +26,7 @@ export interface OwnBlock {
   readonly forMs: number
 }
 
-/** Tells features which members do not respond (docs/protocol/blocked-members.md). */
+/** Tells features which members do not respond (docs/protocol/failure-detection.md#blocked-members). */
 export interface Responsiveness {
   /** Declares that this member uses a feature. Its reports then say so. */
   use(feature: WaitingFeature): void

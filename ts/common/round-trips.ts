@@ -13,7 +13,7 @@ export interface Exchange {
   trips?: number
 }
 
-/** Derives retry delays and response timeouts from the measured round trips (docs/protocol/timers.md). */
+/** Derives retry delays and response timeouts from the measured round trips (docs/protocol/README.md#timers). */
 export class RoundTrips {
   readonly #measure: (member: string | undefined) => number
 

@@ -52,6 +52,13 @@ type PartOf<S extends SchemaShape, P extends keyof AnySchema> = 0 extends 1 & S
 /** The type that a schema section declares for a name. */
 type Under<Part, Name extends string> = Name extends keyof Part ? Part[Name] : unknown
 
+/** Whether a schema declares a section. Asked before a name is looked up, so that a generic name needs none. */
+type Declares<S extends SchemaShape, P extends keyof AnySchema> = 0 extends 1 & S
+  ? false
+  : S extends { [K in P]: object }
+    ? true
+    : false
+
 /** The `state` section of a schema. */
 export type StateOf<S extends SchemaShape> = PartOf<S, 'state'>
 
@@ -59,7 +66,8 @@ export type StateOf<S extends SchemaShape> = PartOf<S, 'state'>
 export type KeyOf<S extends SchemaShape> = Extract<keyof StateOf<S>, string>
 
 /** The value type of a state key. */
-export type ValueOf<S extends SchemaShape, K extends string> = Under<StateOf<S>, K>
+export type ValueOf<S extends SchemaShape, K extends string> =
+  Declares<S, 'state'> extends false ? unknown : Under<StateOf<S>, K>
 
 /**
  * Whether a key of type `K` can start with the prefix `P`. A placeholder, as in `flags/${string}`, matches
@@ -97,7 +105,8 @@ export type TopicsOf<S extends SchemaShape> = PartOf<S, 'topics'>
 export type TopicOf<S extends SchemaShape> = Extract<keyof TopicsOf<S>, string>
 
 /** The type of a topic's payload. */
-export type PayloadOf<S extends SchemaShape, T extends string> = Under<TopicsOf<S>, T>
+export type PayloadOf<S extends SchemaShape, T extends string> =
+  Declares<S, 'topics'> extends false ? unknown : Under<TopicsOf<S>, T>
 
 /** The `queries` section of a schema. */
 export type QueriesOf<S extends SchemaShape> = PartOf<S, 'queries'>
@@ -107,7 +116,11 @@ export type QueryOf<S extends SchemaShape> = Extract<keyof QueriesOf<S>, string>
 
 /** The payload type of a request or query. */
 export type QueryPayloadOf<S extends SchemaShape, T extends string> =
-  Under<QueriesOf<S>, T> extends (payload: infer P) => unknown ? P : unknown
+  Declares<S, 'queries'> extends false
+    ? unknown
+    : Under<QueriesOf<S>, T> extends (payload: infer P) => unknown
+      ? P
+      : unknown
 
 /** The pub/sub topics whose payload is optional. */
 export type BareTopicOf<S extends SchemaShape> = {
@@ -126,4 +139,8 @@ export type BareQueryOf<S extends SchemaShape> = {
  * an optional answer as `T | null`.
  */
 export type AnswerOf<S extends SchemaShape, T extends string> =
-  Under<QueriesOf<S>, T> extends (payload: never) => infer A ? A : unknown
+  Declares<S, 'queries'> extends false
+    ? unknown
+    : Under<QueriesOf<S>, T> extends (payload: never) => infer A
+      ? A
+      : unknown

@@ -1,5 +1,6 @@
 import { codeOf, HearsayError, messageOf } from '../common/errors.js'
 import { CLAIM_SPACE } from '../common/lock-names.js'
+import { reasonOf } from '../common/reasons.js'
 import { performance, sleep } from '../common/timers.js'
 import { outsideTrace } from '../common/untraced.js'
 import type { HealthProbe } from '../internals.js'
@@ -17,8 +18,11 @@ const CHECK_TIMEOUT_MS = 10_000
 /** The pause between two checks, in which a process with no other work can exit. */
 const RECHECK_DELAY_MS = 100
 
-/** Strips the name of the internal lock from the message of its error. */
-const causeOf = (error: unknown, key: string): string => messageOf(error).replace(`no lock '${key}': `, '')
+/** Why a lock was not granted, without the name of that internal lock. */
+function causeOf(error: unknown): string {
+  const reason = reasonOf(error)
+  return reason?.is === 'lock-not-granted' ? reason.cause : messageOf(error)
+}
 
 /** Acquires the locks under which claims are decided, and reports when this member gets none. */
 export class ClaimLocks {
@@ -49,10 +53,10 @@ export class ClaimLocks {
       return await this.#locks.acquire(`${CLAIM_SPACE}/${space}`, key, wait)
     } catch (error) {
       const code = codeOf(error)
-      if (code === 'ERR_HEARSAY_TIMEOUT') throw undecidedError(fullKey, causeOf(error, key))
+      if (code === 'ERR_HEARSAY_TIMEOUT') throw undecidedError(fullKey, causeOf(error))
       if (code !== 'ERR_HEARSAY_NO_QUORUM') throw error
       const optOut = 'To claim without a quorum, and risk a second winner, pass `minMembers: 1`'
-      throw new HearsayError(code, `the claim of '${key}' needs a quorum: ${causeOf(error, key)}. ${optOut}`)
+      throw new HearsayError(code, `the claim of '${key}' needs a quorum: ${causeOf(error)}. ${optOut}`)
     }
   }
 
@@ -90,7 +94,7 @@ export class ClaimLocks {
       await lock.release()
       return undefined
     } catch (error) {
-      return this.#locks.haveEnded ? undefined : causeOf(error, this.#name)
+      return this.#locks.haveEnded ? undefined : causeOf(error)
     }
   }
 }

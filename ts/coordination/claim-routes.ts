@@ -5,6 +5,7 @@ import { isAnything, isCount, isString, recordOf, type Shape, tupleOf } from '..
 import { after } from '../common/timers.js'
 import { PROBE_TRIPS } from '../members/probes.js'
 import type { Inbound } from '../messages/inbound.js'
+import { ClaimTransport } from './claim-transport.js'
 
 /** Topic of the requests that members send each other about claims. */
 export const CLAIM_TOPIC = 'claim'
@@ -56,6 +57,7 @@ export interface RoutesHost {
  */
 export class ClaimRoutes {
   readonly #host: RoutesHost
+  readonly #transport: ClaimTransport
   /** The relay for each member whose direct link is down. */
   readonly #relays = new Map<string, string>()
   /** Members whose direct link is being probed while a relay is in use. */
@@ -65,6 +67,7 @@ export class ClaimRoutes {
 
   constructor(host: RoutesHost) {
     this.#host = host
+    this.#transport = new ClaimTransport(host.inbound, host.roundTrips)
   }
 
   /** Forwards the requests of other members. A relay always sends directly, so that no request can loop. */
@@ -192,7 +195,7 @@ export class ClaimRoutes {
     options: RequestOptions,
   ): Promise<unknown> {
     const { inbound } = this.#host
-    if (relay === undefined) return inbound.request(to, CLAIM_TOPIC, request, isAnything, options)
+    if (relay === undefined) return this.#transport.request(to, CLAIM_TOPIC, request, isAnything, options)
     const relayed: RelayedRequest = { to, request, timeoutMs: options.timeoutMs }
     const shape = tupleOf<[unknown, unknown]>(isAnything, isAnything)
     const [isAnswered, answer] = await inbound.request(relay, RELAY_TOPIC, relayed, shape, options)

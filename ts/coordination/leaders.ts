@@ -1,11 +1,15 @@
 import { attempt } from '../common/errors.js'
 import { countMalformed, expectMalformed } from '../common/malformed.js'
+import { getOrMake } from '../common/maps.js'
 import type { Member } from '../common/member.js'
 import { isCount, isString, recordOf } from '../common/shapes.js'
 import { clearInterval, setInterval } from '../common/timers.js'
 import type { LoopOptions } from '../common/wait.js'
 import type { State } from '../state/state.js'
 import { checkKey } from './lock.js'
+
+/** @internal Name of the internal namespace in which leaders announce themselves. */
+export const LEADERS_NAMESPACE = 'leaders'
 
 /**
  * How often a leader retries writing its announcement to the shared state while the store is out of space.
@@ -134,3 +138,31 @@ export class Leaders {
  * task's name, so that it cannot match the keys of a task with a longer name.
  */
 const taskKeyPrefix = (space: string, task: string): string => `${space}\0${task.length}\0${task}`
+
+/** @internal A task and the name of its leader. `space` is the name of the namespace, or empty. */
+export interface LedTask {
+  readonly space: string
+  readonly task: string
+  readonly member: string
+}
+
+/** @internal Lists all tasks that one of these members leads. `state` is that of {@link LEADERS_NAMESPACE}. */
+export function listLeaders(state: State, members: readonly Member[]): LedTask[] {
+  const names = new Map(members.map(({ id, name }) => [id, name]))
+  const tokenOf = (key: string): number => {
+    const value: unknown = attempt(() => state.get(key))
+    return isAnnouncement(value) ? value.token : -1
+  }
+  const newest = new Map<string, LedTask & { key: string }>()
+  for (const key of state.keys()) {
+    const [head = '', space = '', length] = /^([^\0]*)\0(\d+)\0/.exec(key) ?? []
+    const end = head.length + Number(length)
+    const member = head === '' ? undefined : names.get(key.slice(end))
+    if (member === undefined) continue
+    const found = { space, task: key.slice(head.length, end), member, key }
+    const rival = getOrMake(newest, key.slice(0, end), () => found)
+    // Reading a value costs more than listing its key, and few tasks have two announcements.
+    if (rival !== found && tokenOf(key) > tokenOf(rival.key)) newest.set(key.slice(0, end), found)
+  }
+  return [...newest.values()]
+}

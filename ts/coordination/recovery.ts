@@ -1,9 +1,9 @@
 // An operator's recovery of a lost quorum. The addon decides; this file repeats its steps until it has.
 import { object, only } from '../common/check.js'
 import { callAddon, HearsayError } from '../common/errors.js'
-import { quoteForShell } from '../common/plain.js'
 import { performance, sleep } from '../common/timers.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
+import { forceLeaveCommand } from '../health/force-leave.js'
 import type { NativeCluster } from '../native.js'
 import { awaitGrant } from './bootstrap.js'
 import type { Locks } from './lock.js'
@@ -100,7 +100,7 @@ function toResult(status: 'preview' | 'recovered', step: Step): QuorumRecovery {
 function notNeeded({ plan, members, directories }: Step, awaitsBootstrap: boolean): QuorumRecovery {
   const warnings = directories.map(
     (name) =>
-      `Updates wait for the storage directory of ${name}. If it is lost, run: hearsay force-leave ${quoteForShell(name)}`,
+      `Updates wait for the storage directory of ${name}. If it is lost and that member has stopped, run: ${forceLeaveCommand(name)}`,
   )
   if (awaitsBootstrap) warnings.push('The locks are not bootstrapped. Run once: hearsay bootstrap-locks')
   return { status: 'not-needed', plan, members, lost: [], seeds: [], directories, warnings }

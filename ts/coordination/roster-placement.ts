@@ -16,7 +16,8 @@ export function placementOf(entries: readonly RosterEntry[]): Placement {
     owners(key, n) {
       ring ??= new HashRing(
         entries.map(({ name, weight, zone }) => ({ name, weight, zone })),
-        { zoneAware: true },
+        // With one zone or none the owners are the same, and a lookup needs no call into the addon.
+        { zoneAware: new Set(entries.map(({ zone }) => zone)).size > 1 },
       )
       const owners = ring.owners(key, n)
       return lost.size === 0 ? owners : owners.filter((name) => !lost.has(name))

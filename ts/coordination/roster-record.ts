@@ -1,7 +1,9 @@
 // The state value of a roster, and the changes that atomic updates make to it.
+
 import { randomInt } from 'node:crypto'
 import { show } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
+import { flagForShell } from '../common/plain.js'
 import { either, isCount, isNumber, isString, listOf, oneOf, optional, recordOf } from '../common/shapes.js'
 
 export const WEIGHT_MAX = 1_000
@@ -100,7 +102,7 @@ export function withMember(record: RosterRecord, entry: RosterEntry, roster: str
 
 function removedError(name: string, roster: string): HearsayError {
   const text = `${show(name)} was removed from the roster ${show(roster)}, so its data is outdated`
-  const remedy = `Delete that data, and then call forget or run: hearsay ring --roster ${show(roster)} --forget ${show(name)}`
+  const remedy = `Delete that data, and then call forget or run: hearsay ring ${flagForShell('roster', roster)} ${flagForShell('forget', name)}`
   return new HearsayError('ERR_HEARSAY_NAME_CONFLICT', `${text}. ${remedy}`)
 }
 

@@ -19,9 +19,10 @@ import { attempt, codeOf, fromNative, HearsayError, throwLater } from '../common
 import type { Member } from '../common/member.js'
 import { DELAY_MAX_MS, performance, sleep } from '../common/timers.js'
 import { signal, type Wait, type WaitOptions } from '../common/wait.js'
-import type { State } from '../state/state.js'
+import { hostOf, type State } from '../state/state.js'
 import type { StateChange } from '../state/watchers.js'
-import { directoryId } from './roster-directory.js'
+import { directoryId, savedDirectoryId } from './roster-directory.js'
+import { listRosterMembers, type RosterMember } from './roster-members.js'
 import { type Placement, placementOf } from './roster-placement.js'
 import {
   EMPTY_RECORD,
@@ -34,14 +35,20 @@ import {
   withoutMember,
   withoutRemovedName,
 } from './roster-record.js'
-import { RosterStep } from './roster-step.js'
+import { RosterStep, type RunningAttempt } from './roster-step.js'
+
+export type { RosterMember }
 
 /** Each member leaves the completion of a change to the member before it for this long. */
 const COMPLETION_STAGGER_MS = 1_000
 
 /**
  * Copies to this member's disk the keys that it gains in `next`, and those that it keeps with fewer owners. It
- * must be safe to repeat, and should stop when `signal` is aborted.
+ * must be safe to repeat, and should stop when `signal` is aborted. Calls never overlap.
+ *
+ * If it throws, it is retried after 250 ms, and then at growing intervals of up to 8 s. An answer to a request must
+ * fit in `limits.valueBytesMax`, so copy in batches. A replica also misses the writes made while it was down, which
+ * the application must repair.
  */
 export type RosterFill = (change: { current: Placement; next: Placement; signal: AbortSignal }) => unknown
 
@@ -53,24 +60,8 @@ export interface RosterChangeOptions extends WaitOptions {
 
 /** Options of {@link Roster.join}. */
 export interface RosterJoinOptions extends RosterChangeOptions {
-  /** This member's relative share of the keys, above 0 and at most 1,000. Default 1. */
+  /** This member's relative share of the keys, above 0 and at most 1,000. Default 1, so pass it at every start. */
   weight?: number | undefined
-}
-
-/** A member of a {@link Roster}. */
-export interface RosterMember {
-  /** The member's option `name`. */
-  name: string
-  /** The weight that it last joined with. */
-  weight: number
-  /** The `zone` tag that it last joined with. */
-  zone: string | null
-  /** A `joining` member is only in `next.owners`, and a `leaving` member is not in `next.owners`. */
-  status: 'joining' | 'active' | 'leaving'
-  /** Whether the pending change waits for this member's `fill`. */
-  filling: boolean
-  /** Whether a process with this name is live, as far as the calling member knows. */
-  live: boolean
 }
 
 /** The events of a {@link Roster}. */
@@ -113,12 +104,20 @@ function startOptionError(requirement: string): HearsayError {
   return new HearsayError('ERR_HEARSAY_OPTION', `${requirement} in Cluster.start ${why}`)
 }
 
+/** Every state key of a roster begins with its name and U+0000. */
+const describeKey = (key: string): string => `the roster ${show(key.slice(0, key.indexOf('\0')))}`
+
 /**
  * A zone-aware hash ring for data on disk, created by `cluster.roster`. Its members stay through restarts, outages
  * and partitions, until they are removed.
  *
  * Read from a quorum of `owners`. Write to a quorum of `owners`, and while `next` is set, also to a quorum of
  * `next.owners`.
+ *
+ * A roster has at most 1,000 members, with a total weight of at most 10,000. Neither `leave` nor `forceLeave`
+ * removes one, and a restore never changes a valid roster. If the stored roster is malformed, members emit `error`
+ * and keep the last valid one. Changes then reject with `ERR_HEARSAY_CODEC`, until you restore the namespace
+ * `hearsay/rosters` from a backup.
  */
 export class Roster extends EventEmitter<RosterEvents> {
   readonly #host: RosterHost
@@ -135,6 +134,8 @@ export class Roster extends EventEmitter<RosterEvents> {
   /** The members of `next` that have not reported their copy. */
   #unfilled = new Set<string>()
   #joined: { name: string; directory: string; fill: RosterFill } | undefined
+  /** The ID in this member's directory, or `null` if it has none. Undefined until it has been read. */
+  #directory: string | null | undefined
   /** Whether the record lists this member with the directory that it joined with. */
   #isListed = false
 
@@ -143,6 +144,7 @@ export class Roster extends EventEmitter<RosterEvents> {
     super()
     this.#host = host
     this.#state = host.state()
+    hostOf(this.#state).describeKey = describeKey
     this.#name = name
     this.#key = `${name}\0`
     const failed = (error: unknown): void => host.stepFailed(name, error)
@@ -154,6 +156,9 @@ export class Roster extends EventEmitter<RosterEvents> {
 
   /**
    * Returns up to `n` members that have the data of a key, live or not. Every zone is used before one repeats.
+   *
+   * Zones come before weights: with three zones and `n` of 3, each zone stores all keys. Members without a `zone`
+   * tag count as one zone.
    *
    * A member that has lost its directory is omitted, and not replaced, until it has copied its data again. The
    * list is empty before the first `join`.
@@ -199,21 +204,7 @@ export class Roster extends EventEmitter<RosterEvents> {
 
   /** Lists the members, sorted by name. */
   members(): RosterMember[] {
-    const { current, next = current } = this.#record
-    const owners = new Set(current.filter(({ directory }) => directory !== null).map(({ name }) => name))
-    const remaining = new Set(next.map(({ name }) => name))
-    const live = this.#host.liveNames()
-    const newest = new Map([...current, ...next].map((entry) => [entry.name, entry]))
-    return [...newest.values()]
-      .sort((a, b) => (a.name < b.name ? -1 : 1))
-      .map(({ name, weight, zone }) => ({
-        name,
-        weight,
-        zone,
-        status: !remaining.has(name) ? 'leaving' : owners.has(name) ? 'active' : 'joining',
-        filling: this.#unfilled.has(name),
-        live: live.has(name),
-      }))
+    return listRosterMembers(this.#record, this.#unfilled, this.#host.liveNames())
   }
 
   /**
@@ -221,7 +212,8 @@ export class Roster extends EventEmitter<RosterEvents> {
    * start. It resolves once the member is listed, which can be before it owns keys.
    *
    * `fill` then runs for each change of the roster, and is retried if it throws. A change takes effect when `fill`
-   * has returned on all remaining members.
+   * has returned on all remaining members, so a listed member that does not call `join` blocks it. The first member
+   * of a roster has nothing to copy. A call with another weight or `zone` tag begins a change, also while running.
    *
    * @throws `ERR_HEARSAY_OPTION` without the options `name` and `storage`, `ERR_HEARSAY_NAME_CONFLICT` if this
    * member was removed, `ERR_HEARSAY_BUSY` if the roster is full, `ERR_HEARSAY_STORAGE`, or the errors of `ready`.
@@ -237,6 +229,7 @@ export class Roster extends EventEmitter<RosterEvents> {
     await this.#host.ready(remaining())
     const { name, zone } = this.#host.self()
     const directory = directoryId(storagePath, this.#name, name)
+    this.#directory = directory
     const add = (record: RosterRecord): RosterRecord =>
       withMember(record, { name, weight, zone: zone || null, directory }, this.#name)
     const stored = this.#read()
@@ -251,7 +244,7 @@ export class Roster extends EventEmitter<RosterEvents> {
 
   /**
    * Begins to remove a member, live or lost. It stays in `owners` until the others have copied its data. From then
-   * on, `join` rejects its name until {@link Roster.forget}.
+   * on, `join` rejects its name until {@link Roster.forget}, or until 1,000 later removals.
    *
    * @throws `ERR_HEARSAY_UNKNOWN_MEMBER`, `ERR_HEARSAY_ARGUMENT` for the last member, or the errors of `state.update`.
    */
@@ -277,6 +270,33 @@ export class Roster extends EventEmitter<RosterEvents> {
     return [...this.#filling.failures, ...this.#completing.failures]
   }
 
+  /** @internal The call of `fill` that has not settled yet. */
+  get runningFill(): RunningAttempt | undefined {
+    return this.#filling.running
+  }
+
+  /** @internal The owners that have lost their directory, until a change gives them their keys again. */
+  lostCopies(): { lost: string[]; isOwn: boolean } {
+    // A member is synced, and so would be ready, before the event of its first record arrives.
+    const record = (this.version === 0 && attempt(() => this.#read())) || this.#record
+    const ownName = this.#host.self().name
+    const lost = record.current
+      .filter(
+        ({ name, directory }) => directory === null || (name === ownName && this.#lacks(name, directory)),
+      )
+      .map(({ name }) => name)
+    return { lost, isOwn: lost.includes(ownName) }
+  }
+
+  /** Whether this member has another directory than the listed one. The record says so only after `join`. */
+  #lacks(ownName: string, listed: string): boolean {
+    const { storagePath } = this.#host
+    if (storagePath === undefined) return false
+    if (this.#directory === undefined)
+      this.#directory = attempt(() => savedDirectoryId(storagePath, this.#name, ownName))
+    return this.#directory !== undefined && this.#directory !== listed
+  }
+
   /** @internal Stops following the state, and aborts `fill`. */
   close(): void {
     this.#closing.abort()
@@ -293,13 +313,7 @@ export class Roster extends EventEmitter<RosterEvents> {
       const changed = change(parseRecord(value, this.#name))
       return changed === EMPTY_RECORD ? undefined : changed
     }
-    await this.#state.update(this.#key, apply, wait).catch((error: unknown) => {
-      // The state key is internal, and ends with U+0000.
-      const key = `'${this.#key}'`
-      if (!(error instanceof HearsayError) || !error.message.includes(key)) throw error
-      const text = error.message.replaceAll(key, () => `the roster ${show(this.#name)}`)
-      throw new HearsayError(error.code, text, { cause: error.cause, mayHaveRun: error.mayHaveRun })
-    })
+    await this.#state.update(this.#key, apply, wait)
     this.#refresh()
   }
 

@@ -1,19 +1,14 @@
-import { argument, fitsUtf8, only, show, wrong } from '../common/check.js'
-import { HearsayError, messageOf } from '../common/errors.js'
+import { argument, fitsUtf8, only, wrong } from '../common/check.js'
+import { HearsayError } from '../common/errors.js'
 import { perProcess } from '../common/per-process.js'
 import { outsideTrace } from '../common/untraced.js'
 import { addProbe } from '../health/probes.js'
-import type { HealthProbe } from '../internals.js'
 import { Roster, type RosterHost } from './roster.js'
+import { findFailingChange, findLostCopies, findMissingMembers, findStuckFill } from './roster-problems.js'
 
 /** The reserved namespace of all rosters, without the prefix `hearsay/`. */
 export const ROSTERS_NAMESPACE = 'rosters'
 const OPEN_ROSTERS_MAX = 256
-/** Maximum missing members of one roster that a health problem names. */
-const LISTED_MEMBERS_MAX = 10
-/** A step of a change is reported after this many failures. Fewer are normal while a replica restarts. */
-const REPORTED_FAILURES_MIN = 5
-const ERROR_LENGTH_MAX = 200
 
 const rosterName = only<string>(
   '1..128 bytes of UTF-8 without control characters',
@@ -37,8 +32,8 @@ export class Rosters {
   /** Makes these rosters known to the cluster's health checks and to {@link rostersOf}. */
   attach(cluster: object): void {
     rostersByCluster.set(cluster, this)
-    addProbe(cluster, () => this.#findMissing())
-    addProbe(cluster, () => this.#findFailing())
+    for (const find of [findMissingMembers, findLostCopies, findFailingChange, findStuckFill])
+      addProbe(cluster, () => find(this.#opened))
   }
 
   /** Returns the roster with this name, and opens it at the first call. */
@@ -61,32 +56,6 @@ export class Rosters {
     } finally {
       roster.close()
     }
-  }
-
-  /** Finds the members that own data or are about to, but are not live. */
-  #findMissing(): ReturnType<HealthProbe> {
-    const found = [...this.#opened].flatMap(([name, roster]) => {
-      const missing = roster.members().filter(({ live, status }) => !live && status !== 'leaving')
-      if (missing.length === 0) return []
-      const names = missing.slice(0, LISTED_MEMBERS_MAX).map((member) => member.name)
-      const more = missing.length > names.length ? ` and ${missing.length - names.length} more` : ''
-      const waits = roster.next === undefined ? '' : ', and its pending change waits'
-      return { text: `the roster ${show(name)} is missing ${names.join(', ')}${more}${waits}`, missing }
-    })
-    if (found.length === 0) return undefined
-    const facts = { missing: found.reduce((sum, { missing }) => sum + missing.length, 0) }
-    return { code: 'roster-member-missing', detail: found.map(({ text }) => text).join('; '), facts }
-  }
-
-  /** Finds a pending change that keeps failing on this member. */
-  #findFailing(): ReturnType<HealthProbe> {
-    for (const [name, { failures }] of this.#opened) {
-      if (failures.length < REPORTED_FAILURES_MIN) continue
-      const error = messageOf(failures.at(-1)?.error).slice(0, ERROR_LENGTH_MAX)
-      const detail = `the change of the roster ${show(name)} fails repeatedly: ${error}`
-      return { code: 'work-failing', detail, facts: { failures: failures.length } }
-    }
-    return undefined
   }
 
   /** Aborts all copies. Called when the member stops. */

@@ -31,6 +31,9 @@ const openSets = perProcess(
  *
  * The same cluster and name (1 to 55 bytes) return the same object.
  *
+ * They are stored in the namespace `counters/NAME`, which can have a quota. While that or the state is full,
+ * additions are buffered and `health()` reports `counters-stalled`.
+ *
  * @throws `ERR_HEARSAY_OPTION`, or `ERR_HEARSAY_ARGUMENT` if the name is invalid or the set is open with a
  * different `ttlMs`.
  * @example

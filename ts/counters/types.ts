@@ -13,6 +13,9 @@ export interface CountersOptions {
   /**
    * Removes a counter after this many milliseconds without an addition. Removal can take up to two days
    * longer. Default: no expiry.
+   *
+   * During a partition, the side with the quorum does not see the other side's additions, and can remove a
+   * counter that is in use there. Only those additions then remain.
    */
   ttlMs?: number | undefined
 }
@@ -52,6 +55,9 @@ export interface Counters {
    * Every addition is either in that amount or stays in the counter, also if several members call `delete`
    * concurrently. It needs a quorum. `timeoutMs` is 30,000 by default.
    *
+   * Call it only after `cluster.ready()`, or it can bring back additions that were already deleted.
+   * Concurrent calls can resolve with a negative amount.
+   *
    * @throws The errors of `state.update`. A retry is safe, but if `mayHaveRun` is true, the failed call may
    * have subtracted an amount that no call returns.
    * @example
@@ -64,6 +70,8 @@ export interface Counters {
    * Writes this member's pending additions to the shared state immediately, instead of within 100 ms.
    *
    * It does not wait for replication. To wait for the disk, then await `cluster.state.flush()`.
+   *
+   * It blocks the event loop until all changed counters are written.
    *
    * @throws `ERR_HEARSAY_QUOTA` or `ERR_HEARSAY_STORE_FULL` if some additions do not fit. They stay buffered
    * and are retried, so do not add them again. Also `ERR_HEARSAY_STOPPED`.

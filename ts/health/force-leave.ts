@@ -20,9 +20,12 @@ interface ClusterView {
   voters(): readonly { name: string | null; status: string }[]
 }
 
+/** The command for a remedy. Without `--yes`, it would fail in a script or in `kubectl exec`. */
+export const forceLeaveCommand = (name: string): string => `hearsay force-leave --yes ${quoteForShell(name)}`
+
 /** The last sentence of a remedy for a member whose exit is not known. */
 export const forceLeaveAdvice = (name: string, process = 'its process'): string =>
-  `Only if ${process} has stopped, because a lock can otherwise have two holders: hearsay force-leave ${quoteForShell(name)}`
+  `Only if ${process} has stopped, because a lock can otherwise have two holders: ${forceLeaveCommand(name)}`
 
 /** The end of a warning about a member that may be a voter. */
 export const FORCE_LEAVE_RISK =

@@ -1,3 +1,7 @@
+import type { ProblemCode } from './problem-codes.js'
+
+export type { ProblemCode }
+
 /** What is wrong with the seed function. */
 export interface SeedTrouble {
   code: 'seeds-failing' | 'seeds-empty'
@@ -6,68 +10,6 @@ export interface SeedTrouble {
   /** Whether this member knows no other member, and so depends on the function. */
   alone: boolean
 }
-
-/** The stable code of a {@link Problem}. The manual lists their meanings (docs/reference/problems.md). */
-export type ProblemCode =
-  | 'not-running'
-  | 'stuck'
-  | 'isolated'
-  | 'seed-silent'
-  | 'seed-unresolved'
-  | 'seed-loops'
-  | 'awaiting-members'
-  | 'seeds-failing'
-  | 'seeds-empty'
-  | 'udp-closed'
-  | 'tcp-closed'
-  | 'tcp-unreachable'
-  | 'member-unreachable'
-  | 'idle-connections'
-  | 'out-of-descriptors'
-  | 'limit-reached'
-  | 'key-differs'
-  | 'key-missing-here'
-  | 'key-missing-there'
-  | 'label-differs'
-  | 'clock-off'
-  | 'clocks-differ'
-  | 'member-dead'
-  | 'member-blocked'
-  | 'roster-member-missing'
-  | 'messages-lost'
-  | 'work-failing'
-  | 'degraded'
-  | 'memory-low'
-  | 'overload'
-  | 'event-loop-blocked'
-  | 'state-differs'
-  | 'store-filling'
-  | 'state-behind'
-  | 'store-full'
-  | 'writes-refused'
-  | 'quota-reached'
-  | 'limiter-full'
-  | 'counters-stalled'
-  | 'jobs-stopped'
-  | 'members-full'
-  | 'no-lock-quorum'
-  | 'quorum-at-risk'
-  | 'voters-without-storage'
-  | 'only-seed'
-  | 'profiles-differ'
-  | 'deployment-size-exceeded'
-  | 'high-latency'
-  | 'detection-delayed'
-  | 'state-incomplete'
-  | 'locks-not-bootstrapped'
-  | 'lock-groups-merged'
-  | 'entries-discarded'
-  | 'deletes-unverified'
-  | 'updates-waiting'
-  | 'updates-lost'
-  | 'update-value-missing'
-  | 'exit-refuted'
-  | 'storage-failing'
 
 /** A health problem of this member or its environment. */
 export interface Problem {

@@ -1,8 +1,9 @@
 import type { Finding } from '../addon/reader.js'
 import { show } from '../common/check.js'
 import { formatUtc, quoteForShell } from '../common/plain.js'
+import { withReason } from '../common/reasons.js'
 import { epochMs } from '../common/timers.js'
-import { forceLeaveAdvice } from './force-leave.js'
+import { forceLeaveAdvice, forceLeaveCommand } from './force-leave.js'
 import type { Problem, ProblemCode } from './health.js'
 import { quotaRemedy, storeFillingText } from './limits.js'
 
@@ -158,13 +159,21 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `this member has missed ${facts.messages === 1 ? '1 message' : `${facts.messages} messages`} of its subscriptions, most recently ${formatDuration(facts.agoMs)} ago`,
     'Reload whatever these messages keep up to date, for example on the event `lagged`. Look for a blocked event loop, a long partition, or a sender that ignores `backlogged`: hearsay topics',
   ],
-  'roster-member-missing': ({ detail }) => [
+  'roster-member-missing': ({ detail, command }) => [
     detail,
-    'Restart each missing member under its name. With an empty directory, it copies its data again. If it will not come back: hearsay ring --roster ROSTER --remove MEMBER',
+    `Restart each missing member under its name. With an empty directory, it copies its data again.${command ? ` To remove a member that will not come back: ${command}` : ''}`,
+  ],
+  'roster-copy-lost': ({ detail, command }) => [
+    `${detail}, and the copy from the other owners is not complete`,
+    `Replace no other disk until this problem is resolved. A member that has lost its data is not ready until then.${command ? ` To see which members the copy waits for: ${command}` : ''}`,
   ],
   'work-failing': ({ detail, facts }) => [
     `${detail} (${facts.failures} times within five minutes)`,
     'Fix the cause of the error. The function keeps being called, but its work is not done while it fails.',
+  ],
+  'work-stuck': ({ detail }) => [
+    detail,
+    'Pass the signal to the calls in the function, and set timeouts on them. The handover or roster change waits until the function returns. If it is hung, restart this process.',
   ],
   degraded: ({ detail }) => [
     `other members repeatedly fail to answer in time: ${detail}`,
@@ -192,9 +201,9 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
           `this member or its peers cannot keep up with the traffic: ${facts.dropped} messages were dropped, although the bandwidth limit was not reached`,
           'Check the members for CPU overload or throttling, and the network for congestion. Add CPU or write less. Until then, replication lags and broadcasts can be lost.',
         ],
-  'no-lock-quorum': ({ detail, member, facts }) => [
-    `no lock can be granted without a quorum: ${detail}`,
-    missingVoterRemedy(member, detail, facts.hadStorage === 0 ? 'its previous address' : ORIGINAL_DIRECTORY),
+  'no-lock-quorum': (found) => [
+    `no lock can be granted without a quorum: ${found.detail}`,
+    missingVoterRemedy(found),
   ],
   'voters-without-storage': ({ detail }) => [
     `this member has \`storage\`, but some voters have none, so locks can need an operator after a crash of all members: ${detail}`,
@@ -328,7 +337,7 @@ function describeDeath({ member, address, facts }: Finding): ProblemText {
   if (facts.vanished === undefined)
     return [
       `${dead}: its process exited`,
-      `${restart} If it will not come back: hearsay force-leave ${quoteForShell(member)}`,
+      `${restart} If it will not come back: ${forceLeaveCommand(member)}`,
     ]
   return facts.vanished > 1
     ? [
@@ -360,8 +369,8 @@ function describeDiscards({ detail, facts }: Finding): [message: string, remedy:
 export function toProblem(found: Finding): Problem {
   const code = found.code as ProblemCode
   const [message, remedy] = PROBLEM_TEXTS[code](found)
-  const { member, address, detail, facts } = found
-  return {
+  const { member, address, detail, reason, facts } = found
+  const problem: Problem = {
     code,
     severity: found.own ? 'error' : 'warning',
     message,
@@ -370,12 +379,14 @@ export function toProblem(found: Finding): Problem {
     ...(address === '' ? {} : { address }),
     evidence: detail === '' ? facts : { ...facts, detail },
   }
+  return withReason(problem, reason && { is: reason })
 }
 
 /** `member` is empty unless locks wait for that voter, and `forceLeave` ends the wait. */
-function missingVoterRemedy(member: string, detail: string, directory: string): string {
+function missingVoterRemedy({ member, reason, facts }: Finding): string {
+  const directory = facts.hadStorage === 0 ? 'its previous address' : ORIGINAL_DIRECTORY
   // The name now belongs to another process, possibly this one, which needs no reconnecting.
-  if (member && detail.includes(`${member} (an earlier process`))
+  if (member && reason === 'name-reused')
     return `Restart ${member} with ${directory}. ${forceLeaveAdvice(member, 'its earlier process')}`
   return member
     ? `Reconnect ${member}, or start it with ${directory}. ${forceLeaveAdvice(member)}`

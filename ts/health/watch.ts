@@ -58,6 +58,8 @@ const problemKey = ({ code, severity, member, evidence }: Problem): string =>
     code,
     severity,
     member,
+    // A clock can be ahead, be behind, or have left timestamps in the future.
+    code === 'clock-off' ? Math.sign(Number(evidence.aheadMs)) : '',
     code === 'degraded' ? evidence.feature : '',
     code === 'work-failing' ? `${evidence.kind} ${evidence.name}` : '',
     ['quota-reached', 'limit-reached', 'limiter-full', 'counters-stalled'].includes(code)
@@ -151,7 +153,11 @@ export class HealthWatch {
       problems.push({ ...toProblem({ ...WARNING_DEFAULTS, code: 'degraded', detail }), evidence })
     }
     const reasons = problems.filter(({ severity }) => severity === 'error').map(({ message }) => message)
-    return { healthy: reasons.length === 0, reasons, live, ready: live && joined, problems }
+    // A rolling replacement of disks must wait for this member's copy. The members that have their data stay ready.
+    const lacksData = problems.some(
+      ({ code, evidence }) => code === 'roster-copy-lost' && evidence.self === 1,
+    )
+    return { healthy: reasons.length === 0, reasons, live, ready: live && joined && !lacksData, problems }
   }
 
   /** Finds the members with a blocked event loop, and recently lost messages. */

@@ -114,6 +114,10 @@ function isUpdateOf(stored: string | undefined, value: string): boolean {
  * Creates the `secondaryStorage` for `betterAuth()`, which shares sessions, verifications and rate limits
  * between servers.
  *
+ * If a changed session cannot be stored, its outdated copy is deleted, and better-auth reads the database or
+ * signs the user out. Each deleted API key leaves two small entries in the state for 30 days. Keys are
+ * hashed, so they can have any length.
+ *
  * @throws `ERR_HEARSAY_OPTION`, `ERR_HEARSAY_ARGUMENT` or `ERR_HEARSAY_VERSION`.
  * @example
  * ```ts

@@ -28,7 +28,7 @@ export interface SessionsOptions {
   name?: string | undefined
   /**
    * Idle TTL of sessions whose cookie has no `maxAge`, in milliseconds: 1 to 31,536,000,000,000. Default one
-   * day.
+   * day. With koa-session's `maxAge: 'session'`, it counts from the session's last change.
    */
   ttlMs?: number | undefined
   /**
@@ -91,6 +91,9 @@ function checkExpiry(session: SessionData): void {
  * oversized ID, `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`. A starting server that
  * is still receiving the sessions after 30 s reports `ERR_HEARSAY_TIMEOUT`.
  *
+ * Sessions are stored as JSON. `all`, `ids`, `length` and `clear` let other requests run between pages, so
+ * they can miss a session that is created meanwhile.
+ *
  * @example
  * ```ts
  * import { HearsaySessions } from 'hearsay/express-session'
@@ -143,6 +146,9 @@ export class HearsaySessions extends Store {
   /**
    * Like `set`, but only if the session exists and has this generation. Otherwise the error's code is `ENOENT`.
    * `@fastify/session` calls it since version 11.2. A generation that was replaced stays invalid on all servers.
+   *
+   * If two servers regenerate one session concurrently, only one of the new IDs stays valid, even if both
+   * calls succeed.
    */
   compareAndSet(sid: string, generation: string, session: SessionData, callback?: SessionCallback): void {
     this.#runWithCallback(async (sessions) => {
@@ -174,7 +180,12 @@ export class HearsaySessions extends Store {
     return created
   }
 
-  /** Destroys a session. Calls back when all servers have removed it, or after `timeoutMs`. */
+  /**
+   * Destroys a session. Calls back when all servers have removed it, or after `timeoutMs`.
+   *
+   * Its ID stays blocked for the session's remaining TTL plus an hour. If the state is full, the ID is not
+   * blocked, and a running request can write the session again.
+   */
   destroy(sid: string, callback?: SessionCallback): void {
     this.#runWithCallback((sessions) => sessions.destroy(sid, this.#timeoutMs), callback)
   }

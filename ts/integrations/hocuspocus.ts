@@ -148,6 +148,12 @@ function withPendingChangesHidden<T>({ store }: Document, call: () => T): T {
  * A Hocuspocus extension that syncs documents between servers. Use it together with an extension that stores
  * them.
  *
+ * Documents and changes have no size limit, but stateless messages over 32 MiB reach only local clients. The
+ * cursors of a crashed server remain until Yjs times them out.
+ *
+ * A change's `context` is not sent if it is cyclic, exceeds 4 KiB, or belongs to a direct connection in
+ * Hocuspocus 3. The store hooks of other servers then get the previous author's context, or `{}`.
+ *
  * @example
  * ```ts
  * import * as hocuspocus from '@hocuspocus/server'

@@ -66,13 +66,16 @@ const TOPIC_LEVELS_MAX = 100
 
 const isPayload = (value: unknown): boolean => isString(value) || isBuffer(value)
 const isPrimitive = (value: unknown): boolean => value === null || typeof value !== 'object'
+const isConvertible = (value: unknown): boolean =>
+  isPrimitive(value) || attempt(() => Number(value)) !== undefined
 
 function isMessage(value: unknown): value is Message {
   if (!isRecord(value) || !isString(value.topic)) return false
   const { topic, payload, brokerId, cmd = 'publish', qos = 0 } = value
   // aedes reads the payload of its own `$SYS` messages without checking it.
   if (topic.startsWith('$SYS/') && !isPayload(payload)) return false
-  if (brokerId === undefined) return true
+  // A message without `brokerId` need not be an MQTT packet, but aedes still compares these fields with numbers.
+  if (brokerId === undefined) return isConvertible(value.brokerCounter) && isConvertible(qos)
   // aedes converts these fields to a string and a number, which can throw for an object.
   if (!isPrimitive(brokerId) || !isPrimitive(value.brokerCounter)) return false
   // aedes disconnects a subscriber if it cannot serialize a packet for it.
@@ -87,6 +90,13 @@ const LocalEmitter: new (options?: object) => MQEmitter & { closed: boolean } = 
 
 /**
  * An MQEmitter that delivers messages to the listeners in all processes, in order for each sender.
+ *
+ * The callback of `emit` waits while the send queue is backlogged.
+ *
+ * With aedes, a broker announces each connection on `$SYS/<broker>/new/clients`, and the others close that
+ * client's older connection. Their copy has the extra field `connectedAt`, in milliseconds since the Unix
+ * epoch. If clocks differ and an announcement is late, a client that changes brokers can lose its new
+ * connection once. After a partition of over a minute, it can keep both.
  *
  * @example
  * ```ts

@@ -334,6 +334,8 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
  * A NestJS `ClientProxy` that load-balances messages over the services with a handler, and sends events to
  * all of them.
  *
+ * An observable fails if its service dies, or closes before completing it.
+ *
  * @example
  * ```ts
  * import { HearsayClient } from 'hearsay/nestjs-microservices'

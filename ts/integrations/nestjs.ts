@@ -78,9 +78,8 @@ function shutdownHooks(
     async onApplicationShutdown(): Promise<void> {
       finishClose()
       await shutdown
-      await cluster.leave()
-      // After a hot reload, the next application needs a new member.
-      await lazy?.leave?.()
+      // After a hot reload, the next application needs a new member, even if this one reports lost writes.
+      await cluster.leave().finally(() => lazy?.leave?.())
     },
   }
 }

@@ -105,6 +105,9 @@ export type NextConfigSource =
  *
  * Revalidations also apply to static pages. Your own `cacheHandler` and `cacheHandlers` are preserved.
  *
+ * It sets `cacheHandler` and `cacheHandlers.default` to `hearsay/next`, and adds hearsay to
+ * `serverExternalPackages`. With `images.customCacheHandler`, optimized images are not cached.
+ *
  * @example
  * ```ts
  * // next.config.mjs

@@ -11,6 +11,7 @@ import { BoundedMap } from '../common/bounded.js'
 import { knownOptions } from '../common/check.js'
 import { codeOf, messageOf } from '../common/errors.js'
 import { DRAINING_TAG } from '../common/member.js'
+import { reasonOf } from '../common/reasons.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
 import { performance, sleep } from '../common/timers.js'
@@ -72,6 +73,10 @@ export interface RunCoordinatorOptions {
  *
  * Only servers that reach a quorum run tasks; the others report `jobs-stopped` in `cluster.health()`.
  * `cluster.shutdown` leaves new runs to other servers, and waits for the running ones.
+ *
+ * A task's `name` has at most 200 bytes. A run that is due during the shutdown's `delayMs` starts on this
+ * server only if no other server claims it within 2 s. A lock that was granted during a running job is
+ * aborted only after the jobs, so a job must not wait for that abort.
  *
  * @throws `ERR_HEARSAY_OPTION`.
  * @example
@@ -160,7 +165,7 @@ function createCoordinator<S extends SchemaShape>(
         locks.set(key, await runs.lock(task, { timeoutMs: 0 }))
         return true
       } catch (error) {
-        if (messageOf(error).startsWith(`the lock '${task}' is not free`)) return false
+        if (reasonOf(error)?.is === 'lock-held') return false
         // No holder is known before the first lock or during a failover, and no other server takes this run.
         const isTransient = ['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_NO_QUORUM'].includes(codeOf(error))
         if (!isTransient || performance.now() >= deadline) throw error

@@ -35,6 +35,9 @@ export interface InstrumentOptions {
  *
  * It uses the global tracer provider, meter provider and propagators, so start the SDK first.
  *
+ * A broadcast in an unsampled trace creates no span, but carries the context. A context that does not fit loses
+ * its baggage first. The event `lagged` counts a lost broadcast's context as further messages.
+ *
  * @throws `ERR_HEARSAY_ARGUMENT` if an argument is invalid or the cluster is already instrumented, or
  * `ERR_HEARSAY_VERSION` if `@opentelemetry/api` is older than 1.9.
  * @example

@@ -14,6 +14,7 @@ import {
   checkOptions,
   DEFAULT_WINDOW_MS,
   defaultPrefixOf,
+  fixedLimitOf,
   limitOf,
   type RateLimitOptions,
   windowMsOf,
@@ -50,7 +51,7 @@ export class HearsayStore {
   /** Undefined until a limiter uses this store. */
   #windowMs: number | undefined
   #limit: number | undefined
-  /** Newer versions of express-rate-limit only log an error of `init`, so each call fails with it too. */
+  /** Each call fails with the error of `init`, in case the caller has ignored it. */
   #initError: unknown
 
   /**
@@ -66,22 +67,32 @@ export class HearsayStore {
     this.#counters = countingOn(cluster, keysMax)
   }
 
-  /** The `prefix` option. The default is made of the limiter's window, and is empty until that is known. */
+  /** The `prefix` option. The default is made of the limiter's window and limit, and is empty until `init`. */
   get prefix(): string {
-    return this.#prefixOption ?? (this.#windowMs === undefined ? '' : defaultPrefixOf(this.#windowMs))
+    return (
+      this.#prefixOption ?? (this.#windowMs === undefined ? '' : defaultPrefixOf(this.#windowMs, this.#limit))
+    )
   }
 
   /**
    * Receives the limiter's options. Called by express-rate-limit.
    *
-   * @throws `ERR_HEARSAY_OPTION` if `windowMs` or `limit` is not numeric. Each request then fails with that error.
+   * @throws `ERR_HEARSAY_OPTION` if `windowMs` or `limit` is not numeric. `rateLimit()` then throws that error.
    */
   init({ windowMs, limit }: { windowMs: number; limit?: unknown }): void {
+    this.#initError = undefined
     try {
-      this.#limit = typeof limit === 'function' || limit === undefined ? undefined : limitOf(limit, 'limit')
+      this.#limit = fixedLimitOf(limit, 'limit')
       this.#windowMs = windowMsOf(windowMs, 'windowMs')
     } catch (error) {
       this.#initError = error
+      // express-rate-limit 8 only logs this error, so the server would start and fail every request. It reads
+      // `resetKey` next, which is the last chance to throw to the caller of `rateLimit()`.
+      const get = (): never => {
+        Reflect.deleteProperty(this, 'resetKey')
+        throw error
+      }
+      Object.defineProperty(this, 'resetKey', { get, configurable: true })
       throw error
     }
   }
@@ -164,6 +175,14 @@ function overLimitPolicyOf({ continueExceeding, exponentialBackoff }: FastifyLim
   return exponentialBackoff ? 'double' : 'nothing'
 }
 
+/** Throws `ERR_HEARSAY_OPTION` for a window that the plugin could not parse. */
+function defaultFastifyPrefixOf(limiter: FastifyLimiter): string {
+  const { timeWindow, max } = limiter
+  // The plugin turns a text that it cannot parse into `undefined`, and then fails on every request.
+  const isFixed = 'timeWindow' in limiter && typeof timeWindow !== 'function'
+  return defaultPrefixOf(isFixed ? windowMsOf(timeWindow, 'timeWindow') : undefined, fixedLimitOf(max, 'max'))
+}
+
 /** The store interface of `@fastify/rate-limit`. */
 export interface FastifyStore {
   /** Counts a hit. */
@@ -178,6 +197,9 @@ export interface FastifyStore {
 
 /**
  * Creates a store class for `@fastify/rate-limit` that counts hits across all servers.
+ *
+ * Each route counts separately. Limiters from `createRateLimit` or `rateLimit` share their counts if `max`
+ * and `timeWindow` are equal.
  *
  * @throws `ERR_HEARSAY_OPTION`, also from the plugin if it cannot parse a `timeWindow`.
  * @example
@@ -197,20 +219,17 @@ export function fastifyStore(
   limiter: FastifyLimiter,
 ) => FastifyStore {
   checkVersion('@fastify/rate-limit')
-  const { prefix, timeoutMs, keysMax } = checkOptions(options)
+  const { timeoutMs, keysMax } = checkOptions(options)
   const counters = countingOn(cluster, keysMax)
 
   return class Store implements FastifyStore {
     readonly #over: OverLimitPolicy
     readonly #prefix: string
 
-    constructor(limiter: FastifyLimiter, routePrefix?: string) {
-      const { timeWindow } = limiter
-      // The plugin turns a text that it cannot parse into `undefined`, and then fails on every request.
-      const isFixed = 'timeWindow' in limiter && typeof timeWindow !== 'function'
-      const defaultPrefix = isFixed ? defaultPrefixOf(windowMsOf(timeWindow, 'timeWindow')) : ''
+    constructor(limiter: FastifyLimiter, route = '') {
+      const defaultPrefix = defaultFastifyPrefixOf(limiter)
       this.#over = overLimitPolicyOf(limiter)
-      this.#prefix = routePrefix ?? options.prefix ?? defaultPrefix
+      this.#prefix = (options.prefix ?? defaultPrefix) + route
     }
 
     incr(key: string, callback: FastifyCallback, timeWindow: number, max: number): void {
@@ -230,7 +249,7 @@ export function fastifyStore(
       const { method = '', url = '' } = limiter.routeInfo ?? {}
       // Limiters from `fastify.createRateLimit()` have no route. Those with equal limits share their counts.
       const own = url === '' ? `${limiter.max}/${limiter.timeWindow}` : `${method} ${url}`
-      return new Store(limiter, `${prefix}${own} `)
+      return new Store(limiter, `${own} `)
     }
 
     #count(act: CounterOp, key: string, callback: FastifyCallback, timeWindow: number, max: number): void {

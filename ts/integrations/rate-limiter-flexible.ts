@@ -80,7 +80,8 @@ export class RateLimiterHearsay extends Limiter {
     super(options)
     this.#counters = countingOn(options.storeClient, keysMax, 'rate-limiter-flexible')
     this.#timeoutMs = timeoutMs
-    this.#prefix = options.keyPrefix === undefined ? defaultPrefixOf(this.duration * 1_000) : ''
+    const defaultPrefix = defaultPrefixOf(this.duration * 1_000, limitOf(this.points, 'points'))
+    this.#prefix = options.keyPrefix === undefined ? defaultPrefix : ''
   }
 
   /** Adds points to a key. Called by rate-limiter-flexible. */

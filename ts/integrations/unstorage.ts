@@ -106,6 +106,9 @@ export interface HearsayDriver {
 /**
  * Creates an unstorage driver that shares items between all servers.
  *
+ * Keys can have any length. A raw value must be a string or bytes, and must be read with `getItemRaw`. An
+ * undecodable value reads as missing, and is counted in `metrics().malformed`.
+ *
  * @throws `ERR_HEARSAY_OPTION` for an unknown option, or if `ttl` is negative or not numeric.
  * @example
  * ```ts

@@ -221,7 +221,10 @@ export class Joining {
     return this.#optionSeeds
   }
 
-  /** Whether a failing seed is probably just not running, and this member does not need it. */
+  /**
+   * Whether a failing seed is probably just not running, and this member does not need it. Such a failure is
+   * not logged as a warning. Before any member has left, a failure more likely means a misspelled seed.
+   */
   isHarmlessFailure(seed: string): boolean {
     const census = this.#host.census()
     if (seed === 'seeds()' || !census?.toleratesAbsentSeeds) return false

@@ -17,6 +17,10 @@ const STOP_WITH_STORAGE_TIMEOUT_MS = 35_000
 /** The most that one pause of the process deducts from these timeouts. */
 const STOP_STEP_MS = 1_000
 
+/** @internal The longest that the native thread may need to stop. */
+export const stopTimeoutMs = (hasStorage: boolean): number =>
+  hasStorage ? STOP_WITH_STORAGE_TIMEOUT_MS : STOP_TIMEOUT_MS
+
 /** @internal The timers that a member holds from its start until it has stopped. */
 export class Lifetime {
   /** Keeps the process alive. */
@@ -28,7 +32,7 @@ export class Lifetime {
 
   /** `overdue` is called if the native thread does not report in time that it has stopped. */
   constructor(hasStorage: boolean, overdue: () => void) {
-    this.#stopTimeoutMs = hasStorage ? STOP_WITH_STORAGE_TIMEOUT_MS : STOP_TIMEOUT_MS
+    this.#stopTimeoutMs = stopTimeoutMs(hasStorage)
     this.#onStopTimeout = overdue
   }
 

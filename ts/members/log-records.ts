@@ -21,13 +21,18 @@ export function logEvent(log: Log, event: NativeEvent, isForeign: (address: stri
       break
     }
     case 'writesUnconfirmed': {
-      const { writes } = event
+      const { writes, isIsolated } = event
       const text = 'left before a remaining member acknowledged all writes'
-      const remedy = 'If other members were reachable, pass a longer timeoutMs to leave().'
+      const remedy = isIsolated
+        ? 'No other member was reachable. Check the network and `seeds`, then repeat the writes that are missing.'
+        : 'If other members were reachable, pass a longer timeoutMs to leave().'
       log.alarm(`${text}: ${writes} may be lost`, remedy)
       log.write('warn', { writes }, text)
       break
     }
+    case 'writesUnsaved':
+      warnOfUnsavedWrites(log, event.changes)
+      break
     case 'logged':
       log.write(event.level, event.facts, event.message)
       break
@@ -37,4 +42,15 @@ export function logEvent(log: Log, event: NativeEvent, isForeign: (address: stri
       break
     }
   }
+}
+
+/** Reports a stop with writes that are not on disk. `changes` is the number of their keys, if it is known. */
+export function warnOfUnsavedWrites(log: Log, changes: number | undefined): void {
+  const text = 'stopped before all writes were saved'
+  const lost = changes === undefined ? '' : `: ${changes} are not on disk`
+  log.alarm(
+    text + lost,
+    'The disk of `storage.path` has failed or is too slow. Check it, then repeat the writes.',
+  )
+  log.write('warn', { changes }, text)
 }

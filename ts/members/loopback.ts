@@ -1,7 +1,6 @@
 import { networkInterfaces } from 'node:os'
-import { HearsayError, messageOf } from '../common/errors.js'
-
-const REJECTION = 'this member has a loopback address'
+import { HearsayError } from '../common/errors.js'
+import { reasonOf, withReason } from '../common/reasons.js'
 
 /** Whether the host of `host:port` is an address of this machine. */
 export function isLocalAddress(address: string): boolean {
@@ -11,13 +10,9 @@ export function isLocalAddress(address: string): boolean {
 
 /** The error of a member on loopback whose cluster has a member at `remote`, on another machine. */
 export function loopbackRejection(remote: string): HearsayError {
-  const text = `${REJECTION}, which the member at ${remote} on another machine cannot reach. Set bind to a network address, such as '0.0.0.0:0'`
-  return new HearsayError('ERR_HEARSAY_BIND', text)
+  const text = `this member has a loopback address, which the member at ${remote} on another machine cannot reach. Set bind to a network address, such as '0.0.0.0:0'`
+  return withReason(new HearsayError('ERR_HEARSAY_BIND', text), { is: 'beyond-loopback' })
 }
 
 /** Whether this is the error of {@link loopbackRejection}, or a copy of it. */
-export const isLoopbackRejection = (error: unknown): boolean => messageOf(error).startsWith(REJECTION)
-
-/** Whether the addon has dropped a seed for this reason: it is on another machine, and the member on loopback. */
-export const isRemoteSeedReason = (reason: unknown): boolean =>
-  String(reason).startsWith('on another machine')
+export const isLoopbackRejection = (error: unknown): boolean => reasonOf(error)?.is === 'beyond-loopback'

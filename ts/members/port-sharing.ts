@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { warnOnce } from '../common/check.js'
 import { codeOf, type HearsayError } from '../common/errors.js'
 import { perProcess } from '../common/per-process.js'
+import { reasonOf } from '../common/reasons.js'
 import { sleep } from '../common/timers.js'
 import type { CheckedOptions } from '../options/check.js'
 import { isManagedWorker } from '../options/workers.js'
@@ -77,7 +78,8 @@ export async function retryAfterPortTakeOver<T>(
   try {
     return await start()
   } catch (error) {
-    if (portOf(bind) === '0' || !isDirectoryLocked(error) || !wasShared(storage)) throw error
+    const isDirectoryLocked = reasonOf(error)?.is === 'directory-locked'
+    if (portOf(bind) === '0' || !isDirectoryLocked || !wasShared(storage)) throw error
     // After an abort, `start` throws the error.
     await sleep(PORT_TAKE_OVER_MS, signal && { signal }).catch(() => {})
     return start()
@@ -90,11 +92,6 @@ export async function retryAfterPortTakeOver<T>(
  */
 const wasShared = (storage: CheckedOptions['storage']): boolean =>
   storage !== undefined && existsSync(join(storage.path, '2'))
-
-/** Matches `IN_USE` of `crates/runtime/src/storage/files.rs`. */
-const isDirectoryLocked = (error: unknown): boolean =>
-  codeOf(error) === 'ERR_HEARSAY_STORAGE' &&
-  (error as Error).message.endsWith('is in use by another member or process')
 
 /**
  * Lets several processes on one machine start with the same configuration, and therefore the same port and

@@ -76,9 +76,12 @@ export class Cancellation {
     this.#all.watch(this)
   }
 
-  /** Whether a responder threw this error only because its signal was aborted. */
-  isCauseOf(error: unknown): boolean {
-    return this.#state === 'cancelled' && attempt(() => (error as Error).name) === 'AbortError'
+  /**
+   * Whether the responder has a signal that was aborted. Its error is then no failure, whatever its name, because
+   * each library rejects with an error of its own.
+   */
+  get hasAbortedSignal(): boolean {
+    return this.#state === 'cancelled' && this.#controller !== undefined
   }
 
   cancel(): void {

@@ -1,7 +1,7 @@
 import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
 import type { Incoming } from './envelope.js'
-import { afterMicrotasks, TIME_SLICE_MS } from './pacing.js'
+import { afterMicrotasks, flushAndYield, TIME_SLICE_MS } from './pacing.js'
 
 /** A request of another member. */
 export interface RequestMessage extends Incoming {
@@ -37,22 +37,28 @@ export interface MessageHandlers {
   wouldOverflow(requests: readonly RequestMessage[]): boolean
 }
 
-/** Calls the handlers of inbound messages in order, and pauses a slow batch to send its finished answers. */
+/** Calls the handlers of inbound messages in order, and pauses a slow batch until the next turn of the event loop. */
 export class Dispatcher {
   readonly #handlers: MessageHandlers
   readonly #flush: () => void
+  readonly #onIdle: () => void
   /** The rest of a paused batch. */
   #paused: Message[] | undefined
 
-  /** `flush` sends the queued answers. */
-  constructor(handlers: MessageHandlers, flush: () => void) {
+  /** `flush` sends the queued answers. `onIdle` is called when a batch that was paused has finished. */
+  constructor(handlers: MessageHandlers, flush: () => void, onIdle: () => void) {
     this.#handlers = handlers
     this.#flush = flush
+    this.#onIdle = onIdle
+  }
+
+  /** Whether a batch is paused. The caller must then stop reading, so that senders get backpressure. */
+  get isPaused(): boolean {
+    return this.#paused !== undefined
   }
 
   /** Dispatches a batch. Errors of subscribers become uncaught exceptions, but only after the whole batch. */
   dispatch(messages: readonly Message[]): void {
-    // Not every runtime runs its ticks between two callbacks of the addon.
     if (this.#paused === undefined) this.#run(messages, [])
     else this.#paused = this.#paused.concat(messages)
   }
@@ -82,11 +88,12 @@ export class Dispatcher {
 
   #pause(rest: Message[], thrown: unknown[]): void {
     this.#paused = rest
-    afterMicrotasks(() => {
+    const resume = (): void => {
       const messages = this.#paused ?? []
       this.#paused = undefined
-      this.#flush()
       this.#run(messages, thrown)
-    })
+      if (!this.isPaused) this.#onIdle()
+    }
+    afterMicrotasks(() => flushAndYield(this.#flush, resume))
   }
 }

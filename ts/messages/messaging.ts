@@ -51,6 +51,10 @@ export interface Messaging<S extends SchemaShape = NoSchema> {
    * As with an `EventEmitter`, an error in `handler` becomes an uncaught exception, and a rejected promise an
    * unhandled rejection. All subscribers in a process share the payload object.
    *
+   * A member can subscribe to 1,000,000 topics. A new subscriber can still get broadcasts that were in
+   * flight, or queued for this member. All calls of `handler` run in the `AsyncLocalStorage` context of this
+   * call.
+   *
    * @throws `ERR_HEARSAY_TOPIC` unless the topic has 1 to 256 bytes, or `ERR_HEARSAY_STOPPED`.
    * @example
    * ```ts

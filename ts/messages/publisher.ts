@@ -7,7 +7,11 @@ import type { MessageTransport } from './transport.js'
 
 /** The result of {@link Sent.reached}. */
 export interface Reached {
-  /** The number of members that have the broadcast, including this one. */
+  /**
+   * The number of members that have the broadcast, including this one.
+   *
+   * It includes members that have no subscriber, or lack the message's encryption key.
+   */
   members: number
   /** The number of members that were live when `reached` was called, including this one. */
   of: number

@@ -3,6 +3,7 @@
 import { Status } from '../addon/codes.js'
 import type { RawAnswer } from '../addon/reader.js'
 import { fromNative, HearsayError } from '../common/errors.js'
+import { withReason } from '../common/reasons.js'
 import { responderError } from './cause.js'
 import { decodeWithLazyLabel } from './handlers.js'
 import type { Reply } from './requests.js'
@@ -71,5 +72,9 @@ export function readAnswer(topic: Topic, timeoutMs: number, { from, status, byte
     status === QUERY_GONE
       ? `${from} left or died before it answered`
       : `no answer from ${from} within ${timeoutMs} ms`
-  return { from, error: new HearsayError('ERR_HEARSAY_NO_ANSWER', message, { mayHaveRun: true }) }
+  const error = new HearsayError('ERR_HEARSAY_NO_ANSWER', message, { mayHaveRun: true })
+  return {
+    from,
+    error: withReason(error, { is: status === QUERY_GONE ? 'member-gone' : 'no-answer-in-time' }),
+  }
 }

@@ -3,7 +3,7 @@ import type { MemberEvent } from '../addon/packed.js'
 import { offAbort, onAbort } from '../common/abort.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { AbortError, attempt, callAddon, fromNative, HearsayError, stoppedError } from '../common/errors.js'
-import { afterPendingReads, performance } from '../common/timers.js'
+import { performance } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import { Cancellation, type Cancellations } from './cancellation.js'
 import type { AnswerMessage, RequestMessage } from './dispatcher.js'
@@ -33,6 +33,8 @@ export interface RequestsHost {
   name: string
   /** Sends the queued request or answer, no later than the end of this event loop turn. */
   flushBatched(): void
+  /** Calls `act` once the answers that have arrived by now are dispatched. */
+  afterReads(act: () => void): void
   /** Runs the responder for another member's request. Never rejects. */
   respond(message: RequestMessage): Promise<Reply>
   /** Runs the responder for this member's own request. Never rejects. */
@@ -203,7 +205,7 @@ export class Requests {
       return
     }
     if (status === LocalStatus.silent) {
-      afterPendingReads(() => attempt(() => this.#host.native().repeatRequests()))
+      this.#host.afterReads(() => attempt(() => this.#host.native().repeatRequests()))
       return
     }
     const pending = this.#pending.get(id)
@@ -219,7 +221,7 @@ export class Requests {
               `left or died before it ${mayHaveRun ? 'answered' : 'received the request'}`,
             ] as const)
       const error = new HearsayError(code, `${peer.name} ${reason}`, { mayHaveRun })
-      afterPendingReads(() => this.#failRequest(id, error))
+      this.#host.afterReads(() => this.#failRequest(id, error))
       return
     }
     recordLoad(pending, load)

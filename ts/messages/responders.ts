@@ -21,7 +21,12 @@ import { TopicMap } from './topic-map.js'
 
 /** Options of `respond`. */
 export interface RespondOptions {
-  /** Maximum number of requests that run concurrently, 1 to 65,536. Default: no limit. */
+  /**
+   * Maximum number of requests that run concurrently, 1 to 65,536. Default: no limit.
+   *
+   * Set it if the responder does synchronous work after an `await`, which would otherwise delay the answers
+   * of a whole burst.
+   */
   concurrency?: number | undefined
   /**
    * Maximum number of further requests that wait, 0 to 65,536. More are rejected immediately. Default:
@@ -67,6 +72,9 @@ interface ResponderReply extends Reply {
   plain?: Uint8Array
 }
 
+/** Maximum queries that wait for a time slice. Further ones are rejected as busy. */
+const WAITING_QUERIES_MAX = 4_096
+
 /** A reply without a payload. A cancelled call gets the status `lost`. */
 const emptyReply = (status: number): Reply => ({ status, bytes: Buffer.alloc(0) })
 
@@ -80,6 +88,7 @@ export class Responders {
   readonly #pacer: Pacer
   /** When a responder with a `concurrency` was last called, by `performance.now()`. */
   #limitedStartedAt = 0
+  #waitingQueries = 0
 
   /** `flush` sends the queued answers. */
   constructor(host: RespondersHost, tracing: Tracing, flush: () => void) {
@@ -164,7 +173,7 @@ export class Responders {
       const answer = isPromise ? await result : result
       reply = { status: Status.ok, bytes: encodePayload(codec, `the answer to '${short}'`, answer), load: 0 }
     } catch (error) {
-      reply = call.isCauseOf(error) ? emptyReply(Status.lost) : this.#failedReply(short, error)
+      reply = call.hasAbortedSignal ? emptyReply(Status.lost) : this.#failedReply(short, error)
     }
     call.finish()
     if (!isPromise && limit.countsPlainCalls) await undefined
@@ -218,10 +227,7 @@ export class Responders {
         send({ status, bytes: plain })
       }
     }
-    // A responder that is at its `concurrency` queues or rejects the query instead.
-    const semaphore = this.#responders.get(message.topic)?.limit.semaphore
-    while (semaphore?.hasPermit && !this.#pacer.hasTime()) await this.#pacer.nextSlice
-    const reply = await this.run(message, 'query', new Cancellation(this.cancellations))
+    const reply = await this.#runQuery(message)
     if (reply.status === Status.busy) {
       reply.status = Status.failed
       reply.bytes = Buffer.from(QUERY_BUSY)
@@ -236,6 +242,18 @@ export class Responders {
         send(this.unsendableReply(message.topic, error))
       })
     }
+  }
+
+  async #runQuery(message: Incoming): Promise<ResponderReply> {
+    // A responder that is at its `concurrency` queues or rejects the query instead.
+    const semaphore = this.#responders.get(message.topic)?.limit.semaphore
+    while (semaphore?.hasPermit && !this.#pacer.hasTime()) {
+      if (this.#waitingQueries >= WAITING_QUERIES_MAX) return emptyReply(Status.busy)
+      this.#waitingQueries++
+      await this.#pacer.nextSlice
+      this.#waitingQueries--
+    }
+    return await this.run(message, 'query', new Cancellation(this.cancellations))
   }
 
   /** Removes all responders and cancels their calls. Called when the member stops. */

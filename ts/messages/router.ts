@@ -90,6 +90,7 @@ export class MessageRouter {
       native: () => host.native(),
       name: host.name,
       flushBatched: () => this.transport.flushBatched(),
+      afterReads: (act) => this.transport.afterReads(act),
       respond: (message) => this.#responders.runRequest(message),
       respondLocally: (message, call) => this.#responders.run(message, 'request', call),
       cancellations: this.#responders.cancellations,

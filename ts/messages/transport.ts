@@ -9,6 +9,7 @@ import type { NativeCluster } from '../native.js'
 import { Dispatcher, type Message, type MessageHandlers } from './dispatcher.js'
 import type { Incoming } from './envelope.js'
 import { Flusher } from './flusher.js'
+import { ReadPause } from './read-pause.js'
 
 /** Size of `streamBuffer`. */
 const STREAM_BUFFER_BYTES = 256 << 10
@@ -51,6 +52,7 @@ export class MessageTransport {
   readonly #streams = new Set<Socket>()
   readonly #flusher: Flusher
   readonly #dispatcher: Dispatcher
+  readonly #readPause: ReadPause
   /** Broadcasts from this member that its own subscribers get in the next turn of the event loop. */
   #localBroadcasts: Incoming[] = []
   /**
@@ -65,7 +67,21 @@ export class MessageTransport {
   constructor(host: TransportHost) {
     this.#host = host
     this.#flusher = new Flusher(() => host.native())
-    this.#dispatcher = new Dispatcher(host, () => this.flush())
+    this.#dispatcher = new Dispatcher(
+      host,
+      () => this.flush(),
+      () => this.#readPause.resume(),
+    )
+    this.#readPause = new ReadPause({
+      isPaused: () => this.#dispatcher.isPaused,
+      resumeStreams: () => {
+        for (const socket of this.#streams) socket.resume()
+      },
+      drainInbox: () => {
+        const native = attempt(() => host.native())
+        if (native !== undefined) this.#drainInbox(native, native.drainMessages(messageBuffer))
+      },
+    })
   }
 
   /**
@@ -113,7 +129,17 @@ export class MessageTransport {
 
   /** Dispatches the inbound messages from TCP streams that the addon reads itself, instead of Node.js. */
   drain(native: NativeCluster): void {
-    this.#drainInbox(native, native.drainMessages(messageBuffer))
+    if (!this.#dispatcher.isPaused) this.#drainInbox(native, native.drainMessages(messageBuffer))
+  }
+
+  /** Calls `act` once the messages that have arrived by now are dispatched. */
+  afterReads(act: () => void): void {
+    this.#readPause.afterReads(act)
+  }
+
+  /** Resolves once the messages that arrived while the event loop was blocked are dispatched. */
+  untilBacklogRead(): Promise<void> {
+    return this.#readPause.untilBacklogRead()
   }
 
   /** Takes over reading a TCP stream that the addon has accepted. `fd` is the stream's file descriptor. */
@@ -124,7 +150,8 @@ export class MessageTransport {
       const used = attempt(() => native.received(stream, buffer, length, messageBuffer)) ?? Number.NaN
       if (Number.isNaN(used)) socket.destroy()
       else this.#drainInbox(native, used)
-      return true
+      // False pauses the socket.
+      return !this.#dispatcher.isPaused
     }
     const options = { fd, readable: true, writable: false, onread: { buffer, callback } }
     const socket = new Socket(options)

@@ -1,4 +1,6 @@
 // Before Node.js 24, closing an HTTP/2 server leaves its sessions open, and the server does not list them.
+// A session that opened before the member started gets GOAWAY only with its next request, and the shutdown waits for it.
+// A request that crosses the GOAWAY frame is refused with `REFUSED_STREAM`. It has not run, so a retry is safe.
 import type { Http2Session, Http2Stream } from 'node:http2'
 import type { Server, Socket } from 'node:net'
 import { getOrMake } from '../common/maps.js'

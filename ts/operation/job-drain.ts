@@ -1,9 +1,13 @@
 import { existsSync } from 'node:fs'
 import { attempt } from '../common/errors.js'
+import { after, type Timer } from '../common/timers.js'
 import type { ClusterInternals } from '../internals.js'
 
 /** Docker and Podman kill a process 10 s after SIGTERM by default, and the member needs time to leave. */
 const DOCKER_JOBS_DEADLINE_MS = 8_000
+/** The leave keeps this part of a shutdown's timeout, up to a maximum, to replicate the leaders' last writes. */
+const LEAVE_SHARE = 0.2
+const LEAVE_SHARE_MAX_MS = 2_000
 
 /** Whether Docker or Podman runs this process, without Kubernetes or ECS, whose grace period is 30 s. */
 function hasDockerGracePeriod(): boolean {
@@ -30,4 +34,28 @@ export function stepDownBesideJobs({ elections, locks, schedulers }: ClusterInte
   elections.abort()
   const since = Math.min(...schedulers.map((scheduler) => scheduler.busySince()))
   if (Number.isFinite(since)) locks?.abortGrantedBefore(since)
+}
+
+/**
+ * Asks the leaders to finish when half of their time has passed. An event stream keeps its server open for the
+ * whole timeout, and would leave them none.
+ */
+export function stepDownHalfway({ elections }: ClusterInternals, timeoutMs: number): Timer {
+  return after(timeoutMs / 2, () => elections.abort()).unref()
+}
+
+/**
+ * Asks leaders and lock holders to finish, and waits for the leaders. Unlike during the leave, lock requests still
+ * work, so a leader can save its progress with an atomic update. `timeoutMs` began at `startedAt`.
+ */
+export async function finishLeaders(
+  { elections, leaderRuns, locks }: ClusterInternals,
+  startedAt: number,
+  timeoutMs: number,
+): Promise<void> {
+  elections.abort()
+  locks?.abortGrantedBefore(Number.POSITIVE_INFINITY)
+  await leaderRuns?.untilFinished(
+    startedAt + timeoutMs - Math.min(LEAVE_SHARE * timeoutMs, LEAVE_SHARE_MAX_MS),
+  )
 }

@@ -1,36 +1,65 @@
-import { nativeOf } from '../addon/natives.js'
+import { existsSync } from 'node:fs'
+import { drain } from '../addon/drain.js'
 import { attachedCaches } from '../common/attached.js'
 import { attempt } from '../common/errors.js'
+import type { Log } from '../common/log.js'
 import { writeBuffersOf } from '../common/write-buffers.js'
 import { internalsOf, roundTripsOf } from '../internals.js'
+import { stopTimeoutMs } from '../members/lifetime.js'
+import { logEvent, warnOfUnsavedWrites } from '../members/log-records.js'
+import type { NativeCluster } from '../native.js'
 
 /**
  * How long an exiting process waits for each of two steps: handing cached values to other members, and
  * leaving.
  */
 const LEAVE_TIMEOUT_MS = 500
+const POLL_INTERVAL_MS = 5
 
 /**
  * @internal Leaves the cluster synchronously, for the process's `exit` event, in which promises no longer
  * settle. This thread blocks while the addon's thread does the work.
+ *
+ * No caller can get an error, so a loss of writes changes the exit code from 0 to 1.
  */
 export function leaveNow(cluster: object): void {
+  const internals = internalsOf(cluster)
+  const { native, log, storagePath } = internals
+  if (native === undefined || log === undefined) return
+  const hasStrandedWrites = internals.strandedWritesError?.() !== undefined
+  const timeoutMs = attempt(() => roundTripsOf(cluster).timeoutMs(LEAVE_TIMEOUT_MS)) ?? LEAVE_TIMEOUT_MS
+  // This fails if the member is already stopping. It may still be saving its writes then.
+  attempt(() => beginLeave(cluster, native, timeoutMs))
+  const outcome = waitForStop(native, log, timeoutMs + stopTimeoutMs(storagePath !== undefined))
+  internals.native = undefined
+  if (outcome === 'stuck' && storagePath !== undefined) warnOfUnsavedWrites(log, undefined)
+  // A program that has removed the directory, as tests do, does not want the writes.
+  const hasUnsavedWrites = outcome !== 'stopped' && storagePath !== undefined && existsSync(storagePath)
+  if ((hasStrandedWrites || hasUnsavedWrites) && !Number(process.exitCode)) process.exitCode = 1
+}
+
+function beginLeave(cluster: object, native: NativeCluster, timeoutMs: number): void {
+  for (const buffer of writeBuffersOf(cluster)) attempt(() => buffer.flush())
+  for (const part of attachedCaches(cluster)) part.handOverNow?.(timeoutMs)
+  native.flushMessages()
+  native.leave(timeoutMs)
+}
+
+/** Blocks until the addon has stopped, which follows its last write to disk. Logs the writes that it has lost. */
+function waitForStop(native: NativeCluster, log: Log, timeoutMs: number): 'stopped' | 'unsaved' | 'stuck' {
   const nothing = new Int32Array(new SharedArrayBuffer(4))
-  try {
-    const native = nativeOf(cluster)
-    const timeoutMs = roundTripsOf(cluster).timeoutMs(LEAVE_TIMEOUT_MS)
-    for (const buffer of writeBuffersOf(cluster)) attempt(() => buffer.flush())
-    for (const part of attachedCaches(cluster)) part.handOverNow?.(timeoutMs)
-    native.flushMessages()
-    native.leave(timeoutMs)
-    for (let waited = 0; waited < timeoutMs; waited += 5) {
-      // Poll: this call throws once the member has left.
-      native.length()
-      Atomics.wait(nothing, 0, 0, 5)
+  let isSaved = true
+  // Count the waits instead of reading a clock, so that a pause of the process does not use up the time.
+  for (let waitedMs = 0; waitedMs < timeoutMs; waitedMs += POLL_INTERVAL_MS) {
+    for (const event of drain(native).events) {
+      if (event.type === 'stopped') return isSaved ? 'stopped' : 'unsaved'
+      if (event.type === 'writesUnsaved') isSaved = false
+      if (event.type === 'writesUnsaved' || event.type === 'writesUnconfirmed')
+        logEvent(log, event, () => false)
     }
-  } catch {
-    // The member has stopped, so the process can exit.
+    Atomics.wait(nothing, 0, 0, POLL_INTERVAL_MS)
   }
+  return 'stuck'
 }
 
 /** The members that leave at exit. They share one listener, because Node.js warns of more than ten. */

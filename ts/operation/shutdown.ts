@@ -13,7 +13,7 @@ import { isLoopback } from '../options/check.js'
 import { isManagedWorker } from '../options/workers.js'
 import { destroyConnections, hasNoHttpConnections, isServingRequest, socketsOf } from './connections.js'
 import { http2SessionsOf } from './http2-sessions.js'
-import { dockerJobTimeoutMs, stepDownBesideJobs } from './job-drain.js'
+import { dockerJobTimeoutMs, finishLeaders, stepDownBesideJobs, stepDownHalfway } from './job-drain.js'
 import type { OperatedCluster } from './operated.js'
 
 /**
@@ -63,7 +63,10 @@ export interface ShutdownOptions {
    * HTTP requests and node-cron jobs come first. Functions that hold locks, responders and replication get
    * the remaining time, in addition to the default timeout of `leave`.
    *
-   * If you omit it in a Docker container, node-cron jobs have only until 8 s after the call.
+   * Functions of `lead` and `leadEach` are aborted when the servers have closed, or after half of this time.
+   * They can take locks and make atomic updates until its last fifth, or its last 2 s if that is less.
+   *
+   * If you omit it in a Docker container, node-cron jobs and those updates have only until 8 s after the call.
    */
   timeoutMs?: number | undefined
 }
@@ -268,7 +271,8 @@ export function shutDown(
     announceDraining(cluster)
     for (const closable of server) disableKeepAlive(closable)
     await sleep(delayMs)
-    const deadline = performance.now() + timeoutMs
+    const startedAt = performance.now()
+    const deadline = startedAt + timeoutMs
     const early = after(EARLY_HANDOVER_DELAY_MS, () => {
       const leftMs = Math.floor(deadline - performance.now())
       if (leftMs > 0) handOverEarly(cluster, leftMs)
@@ -277,7 +281,9 @@ export function shutDown(
     internals.isClosing = true
     const dockerMs = chosenMs === undefined ? dockerJobTimeoutMs(delayMs) : undefined
     if (dockerMs !== undefined) internals.dockerDeadline = performance.now() + dockerMs
-    const jobs = Promise.all(internals.schedulers.map(({ drain }) => drain(dockerMs ?? timeoutMs)))
+    const jobsMs = dockerMs ?? timeoutMs
+    const jobs = Promise.all(internals.schedulers.map(({ drain }) => drain(jobsMs)))
+    const halfway = stepDownHalfway(internals, jobsMs)
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
     const othersClosed = others.map((closable) => close(closable, timeoutMs, Promise.resolve()))
@@ -288,6 +294,8 @@ export function shutDown(
     await Promise.all([...othersClosed, ...http.map((closable) => close(closable, timeoutMs, gracefulClose))])
     stepDownBesideJobs(internals)
     await Promise.all([jobs, closing])
+    halfway.cancel()
+    await finishLeaders(internals, startedAt, jobsMs)
     internals.shutdownDeadline = deadline
     await cluster.leave()
   }

@@ -1,7 +1,7 @@
 import { internalsOf } from '../internals.js'
 
 /** Default of `limits.valueBytesMax`. */
-const DEFAULT_VALUE_BYTES_MAX = 1 << 20
+export const DEFAULT_VALUE_BYTES_MAX: number = 1 << 20
 
 /** The maximum bytes of an encoded value or payload in this cluster. */
 export const valueBytesMaxOf = (cluster: object): number =>

@@ -2,6 +2,7 @@ import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import { types } from 'node:util'
+import type { PlainEvent } from '../addon/events.js'
 import {
   above,
   boolean,
@@ -20,9 +21,10 @@ import { type Codec, codec } from '../common/codec.js'
 import { fromNative, type HearsayError } from '../common/errors.js'
 import { LEVELS, type Logger } from '../common/log.js'
 import { tags } from '../common/member.js'
+import { withReason } from '../common/reasons.js'
 import { signal } from '../common/wait.js'
 import type { StartOptions } from '../native.js'
-import { consistentGossip, engineGossip, INSTEAD_OF_MODE } from './gossip.js'
+import { consistentGossip, engineGossip } from './gossip.js'
 import type { ClusterOptions, PhiModel } from './options.js'
 
 /** Hints for option names that users guess or know from other libraries. Each completes "did you mean". */
@@ -150,6 +152,13 @@ function keyBytes(key: unknown): Uint8Array | string {
   return bytes.length === 32 ? Uint8Array.from(bytes) : `the base64 of ${bytes.length} bytes`
 }
 
+/** Checks one encryption key. The error message never shows it. */
+export const encryptionKey: Check<Uint8Array> = (value, path) => {
+  const bytes = keyBytes(value)
+  if (typeof bytes !== 'string') return bytes
+  throw wrong(path, '32 bytes or their base64', value, bytes)
+}
+
 /** Checks the keys of a cluster. The error messages never show a key. */
 export const keys: Check<Uint8Array[]> = (value, path) => {
   if (!Array.isArray(value) || value.length === 0 || value.length > KEYS_MAX) {
@@ -160,11 +169,7 @@ export const keys: Check<Uint8Array[]> = (value, path) => {
         : typeof value
     throw wrong(path, `an array of 1..${KEYS_MAX} keys`, value, got)
   }
-  return value.map((key: unknown, i) => {
-    const bytes = keyBytes(key)
-    if (typeof bytes !== 'string') return bytes
-    throw wrong(`${path}[${i}]`, '32 bytes or their base64', key, bytes)
-  })
+  return value.map((key: unknown, i) => encryptionKey(key, `${path}[${i}]`))
 }
 
 /** Whether the option `keys` is `['none']`, which turns encryption off. */
@@ -194,7 +199,7 @@ const gossipShape = {
   rumor,
   // </gossip>
 }
-const gossip = object(gossipShape, { mode: INSTEAD_OF_MODE })
+const gossip = object(gossipShape)
 
 const logger: Check<Logger> = (value, path) => {
   // Some loggers are functions with these methods. Reject a plain function, such as `console.log`, which
@@ -355,18 +360,19 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
   }
 }
 
+type StartFailed = Extract<PlainEvent, { type: 'startFailed' }>
+
 /**
  * Builds the error for a start that failed in the addon. The message begins with the responsible option, if
  * there is one.
  */
-export function startFailure(
-  { code, message }: { code: string; message: string },
-  { advertise }: CheckedOptions,
-): HearsayError {
-  const isAdvertised = advertise !== undefined && message.startsWith(`${advertise} `)
-  const isBound = ['ERR_HEARSAY_BIND', 'ERR_HEARSAY_RESOLVE'].includes(code)
-  const option = isAdvertised ? 'advertise: ' : isBound ? 'bind: ' : ''
-  return fromNative(Object.assign(new Error(option + message), { code }))
+export function startFailure({ code, message, option, isDirectoryLocked }: StartFailed): HearsayError {
+  // The message for an invalid option already begins with its name.
+  const isInvalid = code === 'ERR_HEARSAY_OPTION'
+  const prefix = option === '' || isInvalid ? '' : `${option}: `
+  const error = fromNative(Object.assign(new Error(prefix + message), { code }))
+  if (isInvalid) return withReason(error, { is: 'invalid-option', path: option })
+  return isDirectoryLocked ? withReason(error, { is: 'directory-locked' }) : error
 }
 
 /** Whether only this machine can reach a member with this bind address. */

@@ -1,5 +1,6 @@
 import { distance } from '../common/check.js'
-import { codeOf, HearsayError, messageOf } from '../common/errors.js'
+import { HearsayError, messageOf } from '../common/errors.js'
+import { reasonOf } from '../common/reasons.js'
 import type { ClusterOptions } from './options.js'
 
 /**
@@ -15,6 +16,7 @@ const list = (text: string | undefined): string[] =>
 /** Parses a number. Other text stays as it is, so that `Cluster.start` shows it in its error. */
 const numeric = (text: string): number => (Number.isNaN(Number(text)) ? text : Number(text)) as number
 
+const SIZE_VARIABLES = ['HEARSAY_BOOTSTRAP_EXPECT', 'HEARSAY_DEPLOYMENT_SIZE'] as const
 const OPTION_VARIABLES = [
   'HEARSAY_SEEDS',
   'HEARSAY_KEYS',
@@ -22,8 +24,7 @@ const OPTION_VARIABLES = [
   'HEARSAY_ADVERTISE',
   'HEARSAY_CLUSTER',
   'HEARSAY_NAME',
-  'HEARSAY_BOOTSTRAP_EXPECT',
-  'HEARSAY_DEPLOYMENT_SIZE',
+  ...SIZE_VARIABLES,
 ] as const
 
 /** In a name up to this length, two edits can give an unrelated word, such as HOME for NAME. */
@@ -51,7 +52,9 @@ function misspellingRemedy(misspelled: string, known: string): string {
 /** Throws if a variable is set whose name is a near miss of an unset one, so that its value would be ignored. */
 function rejectMisspelledVariable(env: NodeJS.ProcessEnv): void {
   const names = Object.keys(env).filter((name) => variable(name, env) !== undefined)
-  for (const known of OPTION_VARIABLES.filter((name) => variable(name, env) === undefined)) {
+  // A standalone process ignores the other variables, so the application may use similar names for its own member.
+  const read = configuresMember(env) ? OPTION_VARIABLES : ['HEARSAY_SEEDS', 'HEARSAY_BIND', ...SIZE_VARIABLES]
+  for (const known of read.filter((name) => variable(name, env) === undefined)) {
     const misspelled = names.find((name) => isNearMiss(name, known))
     if (misspelled === undefined) continue
     const text = `${misspelled} is set, but hearsay reads ${known}, which is empty. ${misspellingRemedy(misspelled, known)}`
@@ -61,7 +64,7 @@ function rejectMisspelledVariable(env: NodeJS.ProcessEnv): void {
 
 /** Throws if a variable says that this standalone process has peers, each of which would grant its own locks. */
 function rejectMissingSeeds(env: NodeJS.ProcessEnv): void {
-  for (const name of ['HEARSAY_BOOTSTRAP_EXPECT', 'HEARSAY_DEPLOYMENT_SIZE']) {
+  for (const name of SIZE_VARIABLES) {
     if (Number(variable(name, env) ?? 1) <= 1) continue
     const text = `HEARSAY_SEEDS is empty, but ${name} is ${variable(name, env)}: each process would grant its own locks and claims. Set HEARSAY_SEEDS, or unset ${name} to run standalone`
     throw new HearsayError('ERR_HEARSAY_OPTION', text)
@@ -108,10 +111,11 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
  * invalid option.
  */
 export function nameVariable(error: unknown): never {
+  const reason = reasonOf(error)
+  if (reason?.is !== 'invalid-option') throw error
   const [option] =
-    /^(?:seeds|keys|bind|advertise|cluster|name|bootstrapExpect|deploymentSize)\b/.exec(messageOf(error)) ??
-    []
-  if (option === undefined || codeOf(error) !== 'ERR_HEARSAY_OPTION') throw error
+    /^(?:seeds|keys|bind|advertise|cluster|name|bootstrapExpect|deploymentSize)\b/.exec(reason.path) ?? []
+  if (option === undefined) throw error
   const name = option.replace(/[A-Z]/g, '_$&').toUpperCase()
   throw new HearsayError('ERR_HEARSAY_OPTION', `HEARSAY_${name}: ${messageOf(error)}`, {
     cause: error,

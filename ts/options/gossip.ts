@@ -16,11 +16,6 @@ const FLUSHES: Readonly<Record<Style, boolean>> = {
   'lazy-push': true,
 }
 
-/** What the error for the unknown option `gossip.mode` suggests. */
-export const INSTEAD_OF_MODE: string =
-  "style? Omit the mode 'push-pull'. Replace 'push' and 'push-only' by style: 'push' with flush: true, " +
-  "'pull' by style: 'lazy-push', and 'pull-only' by style: 'pull'"
-
 /** The style that these options select. */
 export const styleOf = (gossip: GossipOptions = {}): Style => gossip.style ?? 'tree'
 

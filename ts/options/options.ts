@@ -46,6 +46,9 @@ export interface ClusterOptions {
   /**
    * The `host:port` addresses to join through, or a function that returns them, possibly async. List every
    * member that may start first, because the others wait for a seed (docs/production/networking.md#seeds). Default `[]`.
+   *
+   * A function must return all seeds, and throw if it cannot: an empty first result starts a new cluster. If it
+   * calls a rate-limited API, allow for four calls a second from the whole cluster, and more while members start.
    */
   seeds?: readonly string[] | (() => readonly string[] | Promise<readonly string[]>) | undefined
   /**
@@ -227,8 +230,9 @@ export interface ClusterOptions {
    */
   broadcastRetentionMs?: number | undefined
   /**
-   * How long `start` and `join` wait for another member's state. Joining then continues in the background. A
-   * seed function that takes longer emits `seedFailed`, but its result is still used. 10..600000; default
+   * How long `start` and `join` wait for another member's state. Joining then continues in the background. If
+   * you omit this option, `start` waits up to 10 s longer while the state is arriving. A seed function that
+   * takes longer than this timeout emits `seedFailed`, but its result is still used. 10..600000; default
    * 1000.
    */
   joinTimeoutMs?: number | undefined
@@ -259,9 +263,9 @@ export interface ClusterOptions {
         blockedMaxMs?: number | undefined
         /**
          * Treats a member that has been dead this long as exited, so that locks recover after most voters'
-         * hosts are lost (docs/production/troubleshooting.md#no-lock-is-granted). During a longer partition,
-         * two members can then hold the same lock. In a cluster of three or more, a member that reaches no
-         * peer waits a minute longer. 10000..31536000000; default never.
+         * hosts are lost. During a longer partition, two members can then hold the same lock
+         * (docs/reference/guarantees.md#lock-mutual-exclusion). In a cluster of three or more, a member that
+         * reaches no peer waits a minute longer. 10000..31536000000; default never.
          */
         presumeDeadAfterMs?: number | undefined
         /**

@@ -1,18 +1,24 @@
 // Rejects options that are valid one by one, but would let strangers in or give wrong results.
+
 import { HearsayError } from '../common/errors.js'
+import { withReason } from '../common/reasons.js'
 import { type CheckedOptions, checkClusterOptions, isLoopback, isNoKeys } from './check.js'
 import type { ClusterOptions } from './options.js'
 import { hasSiblingWorkers } from './workers.js'
 
-const unsafe = (cause: string, remedy: string): HearsayError =>
-  new HearsayError('ERR_HEARSAY_OPTION', `${cause}. ${remedy}`)
+const unsafe = (path: string, cause: string, remedy: string): HearsayError =>
+  withReason(new HearsayError('ERR_HEARSAY_OPTION', `${path} ${cause}. ${remedy}`), {
+    is: 'invalid-option',
+    path,
+  })
 
 function requireKeys({ bind, keys }: CheckedOptions, given: ClusterOptions): void {
   if (keys.length > 0 || isLoopback(bind) || isNoKeys(given.keys)) return
   // The opt-out comes first, because a key that is added in a rolling update splits the cluster.
   throw unsafe(
-    `keys is needed: any host that can reach ${bind} could join, and read and change all data`,
-    "If the cluster already runs without keys, set keys: ['none'] (HEARSAY_KEYS=none if the environment configures the member; --set keys=none for an agent), because a member with a key cannot join it. For a new cluster, pass a key from `hearsay keygen` in the option keys (HEARSAY_KEYS; --keys-file)",
+    'keys',
+    `is needed: any host that can reach ${bind} could join, and read and change all data`,
+    "If the cluster already runs without keys, set keys: ['none'] (HEARSAY_KEYS=none if the environment configures the member; --set keys=none for an agent), because a member with a key cannot join it. For a new cluster, pass a key from `hearsay keygen` in the option keys (HEARSAY_KEYS; --keys-file for an agent, which does not read that variable)",
   )
 }
 
@@ -20,7 +26,8 @@ function requireContactWithWorkers({ seeds }: CheckedOptions, given: ClusterOpti
   const hasSeeds = typeof seeds === 'function' || seeds.length > 0
   if (given.bind !== undefined || hasSeeds || !hasSiblingWorkers()) return
   throw unsafe(
-    'bind is needed in a worker of PM2 or node:cluster: each worker would have its own state, locks and claims',
+    'bind',
+    'is needed in a worker of PM2 or node:cluster: each worker would have its own state, locks and claims',
     "Set the same port in all workers, as in bind: '127.0.0.1:7946'. To keep them apart, or to call join() later, set bind: '127.0.0.1:0'",
   )
 }
@@ -28,7 +35,8 @@ function requireContactWithWorkers({ seeds }: CheckedOptions, given: ClusterOpti
 function rejectTildePath({ storage }: CheckedOptions, given: ClusterOptions): void {
   if (!given.storage?.path.startsWith('~')) return
   throw unsafe(
-    'storage.path starts with ~, which is not expanded',
+    'storage.path',
+    'starts with ~, which is not expanded',
     `To keep an existing store in ${storage?.path}, put ./ before the path. For the home directory, use path.join(os.homedir(), ...)`,
   )
 }

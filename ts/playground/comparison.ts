@@ -17,7 +17,8 @@ export class StyleComparison {
       const { settings, members, value, bytes, bytesUntilAll, copies, receipts, isFinished } = latest
       const durationsMs = spreads.map((spread) => spread.receipts.at(-1)?.atMs ?? 0)
       const costs = { valueBytes: bytesOf(value), bytes, bytesUntilAll, copies, isFinished }
-      return { settings, members, durationsMs, arrivalsMs: receipts.map(({ atMs }) => atMs), ...costs }
+      const arrivalsMs = receipts.map(({ atMs }) => atMs)
+      return { settings, members, lastId: latest.id, durationsMs, arrivalsMs, ...costs }
     })
   }
 

@@ -213,7 +213,14 @@ export interface Spread {
 export interface StyleResult {
   settings: Settings
   members: number
-  /** How long each write took to reach all members. The other fields describe the last of them. */
+  /** The `id` of the last of these writes. */
+  lastId: number
+  /**
+   * How long each write took to reach all members. The other fields describe the last of them.
+   *
+   * The page divides each by the gossip interval to show rounds, so an overloaded machine inflates that
+   * figure.
+   */
   durationsMs: number[]
   arrivalsMs: number[]
   valueBytes: number

@@ -41,7 +41,12 @@ const rumorOf = (member: Cluster, key: string): TapRumor | undefined =>
 
 let lastId = 0
 
-/** Records one write or delete: its packets, when it reaches each member, and how long it is hot there. */
+/**
+ * Records one write or delete: its packets, when it reaches each member, and how long it is hot there.
+ *
+ * Its packets are those that carry, name or acknowledge it. Polls count while it is hot, and comparisons
+ * while a member lacks it. Their bytes include other messages in the same datagram, but no IP or UDP headers.
+ */
 export class SpreadTracker {
   readonly view: Spread
   readonly #startedAt: number

@@ -1,3 +1,10 @@
+// Each server broadcasts changes of its own connections, and every member combines these reports. A member
+// downloads the full lists of the other servers when it joins, returns from a partition or has missed
+// broadcasts.
+//
+// The default grace period must outlast a server restart. Socket.IO clients try to reconnect after about 1 s,
+// which can fail, and again 2 s later.
+
 import { untilReady } from '../any-cluster.js'
 import { Backoff } from '../common/backoff.js'
 import { argument, callable, rejectOptions } from '../common/check.js'

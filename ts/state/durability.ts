@@ -6,6 +6,7 @@ import type { NativeCluster } from '../native.js'
 import { SeedRefusal, type SeedRefusalHost } from './seed-refusal.js'
 import { type Awaited, outcomeOf, type SlowCalls } from './slow-calls.js'
 import { type Spread, spreadLockLostError, spreadTimeoutError } from './spread.js'
+import { StrandedWrites } from './stranded-writes.js'
 
 /** Makes the addon wait for all live peers, including those that join meanwhile. */
 const ALL_PEERS = 2 ** 32 - 1
@@ -24,11 +25,13 @@ export interface DurabilityHost extends SeedRefusalHost {
 export class Durability {
   readonly #host: DurabilityHost
   readonly #seedRefusal: SeedRefusal
+  readonly #strandedWrites: StrandedWrites
   #lastFlushId = 0
 
   constructor(host: DurabilityHost) {
     this.#host = host
     this.#seedRefusal = new SeedRefusal(host)
+    this.#strandedWrites = new StrandedWrites(() => host.problems())
   }
 
   /**
@@ -50,11 +53,12 @@ export class Durability {
         const hasWaited = await this.#seedRefusal.check(shortKey, timeoutMs, signal)
         // The member may have joined meanwhile.
         if (hasWaited) acknowledged = await pending.waitForAcks(start, signal)
+        if (acknowledged.count >= acknowledged.of) this.#strandedWrites.record()
       }
       if (acknowledged.count >= acknowledged.of) return
       if (this.#hasLeft()) throw stoppedError()
       if (fence && !this.#host.native().holdsLock(fence.request)) throw spreadLockLostError(shortKey, fence)
-      throw spreadTimeoutError(shortKey, timeoutMs, acknowledged)
+      throw spreadTimeoutError(shortKey, timeoutMs, acknowledged, this.#host.problems())
     } catch (error) {
       outcome = outcomeOf(error)
       throw error
@@ -62,6 +66,11 @@ export class Durability {
       slowCalls.untrack(wait)
       slowCalls.record(wait, wait.startedAt, outcome)
     }
+  }
+
+  /** See {@link StrandedWrites.error}. */
+  strandedWritesError(): Error | undefined {
+    return this.#strandedWrites.error()
   }
 
   /** Whether all peers have acknowledged, but may be none or only other workers that have found no seed. */

@@ -1,7 +1,7 @@
 import { HearsayError, throwIfAborted } from '../common/errors.js'
+import { reasonOf } from '../common/reasons.js'
 import { performance, sleep } from '../common/timers.js'
 import type { Problem, ProblemCode } from '../health/health.js'
-import { isRemoteSeedReason } from '../members/loopback.js'
 
 /** The longest that a member's writes wait, in total, to learn why its seeds are silent. It usually takes 2 s. */
 const DIAGNOSIS_MAX_MS = 10_000
@@ -18,8 +18,8 @@ const REFUSALS: ReadonlySet<ProblemCode> = new Set([
 const isRefusal = ({ code, severity }: Problem): boolean => severity === 'error' && REFUSALS.has(code)
 
 /** The addon sets `waits` if this member is alone and is not one of its own seeds. */
-const isBeyondLoopback = ({ code, evidence }: Problem): boolean =>
-  code === 'seed-unresolved' && evidence.waits !== undefined && isRemoteSeedReason(evidence.detail)
+const isBeyondLoopback = (problem: Problem): boolean =>
+  reasonOf(problem)?.is === 'beyond-loopback' && problem.evidence.waits !== undefined
 
 const isUndiagnosed = ({ code, evidence }: Problem): boolean =>
   code === 'seed-silent' && evidence.detail === undefined

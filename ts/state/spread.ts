@@ -1,7 +1,8 @@
 import type { Acknowledged } from '../addon/pending.js'
 import { object, only } from '../common/check.js'
-import { HearsayError, messageOf } from '../common/errors.js'
+import { HearsayError } from '../common/errors.js'
 import { memberCount, signal, timeoutMs, type Wait, type WaitOptions } from '../common/wait.js'
+import type { Problem } from '../health/health.js'
 import type { CheckedFence } from './fence.js'
 
 /** Options of `state.spread`. */
@@ -41,16 +42,24 @@ export function checkSpread(options: unknown, call: string): Spread {
   return { others: undefined, ...spreadOptions(options ?? {}, call) }
 }
 
-/** @internal The error of a `spread` that has timed out. */
+const isOwnClockBehind = ({ code, severity, evidence }: Problem): boolean =>
+  (code === 'clocks-differ' || (code === 'clock-off' && severity === 'error')) && Number(evidence.aheadMs) < 0
+
+/** @internal The error of a `spread` that has timed out. `problems` are the member's current ones. */
 export function spreadTimeoutError(
   key: string,
   timeoutMs: number,
   { count, of, missing }: Acknowledged,
+  problems: readonly Problem[],
 ): HearsayError {
   const why =
     missing.length > 0 ? `no acknowledgement from ${missing.join(', ')}` : 'no more members are alive'
   const text = `replication of '${key}' timed out after ${timeoutMs} ms with ${count} of ${of} acknowledgements: ${why}`
-  const state = 'The write was applied and will keep replicating; do not repeat it.'
+  const clock = problems.find(isOwnClockBehind)
+  const state =
+    clock === undefined
+      ? 'The write was applied and will keep replicating; do not repeat it.'
+      : `The write may have lost to an earlier one, because ${clock.message}. Correct the clocks, then read the key again.`
   return new HearsayError('ERR_HEARSAY_TIMEOUT', `${text}. ${state}`, { mayHaveRun: true })
 }
 
@@ -61,9 +70,8 @@ export function spreadLockLostError(key: string, fence: CheckedFence): HearsayEr
   return new HearsayError('ERR_HEARSAY_LOCK_LOST', `${text}. ${state}`, { mayHaveRun: true })
 }
 
-/** @internal Adds the key and a remedy to the addon's error for a key that it does not know. */
-export function explainUnknownKey(key: string, error: unknown): unknown {
-  if (messageOf(error) !== 'no version of the key is known') return error
+/** @internal The error of `spread` for a key that this member does not know. */
+export function unknownKeyError(key: string): HearsayError {
   const remedy = 'To delete a key that may not have arrived yet, use deleteAndSpread.'
   return new HearsayError('ERR_HEARSAY_KEY', `no write of '${key}' is known to this member. ${remedy}`)
 }

@@ -35,7 +35,7 @@ import type { NativeCluster } from '../native.js'
 import { ownValue, sharedValue } from './decoded.js'
 import type { Durability } from './durability.js'
 import { type CheckedFence, type Fence, type FenceOptions, throwFenceLost } from './fence.js'
-import { checkSpread, explainUnknownKey, type Spread, type SpreadOptions } from './spread.js'
+import { checkSpread, type Spread, type SpreadOptions, unknownKeyError } from './spread.js'
 import type { CurrentValue, UpdateOptions, Updates } from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
 
@@ -84,7 +84,11 @@ export interface SetAndSpreadOptions extends WriteOptions, DeleteAndSpreadOption
 export interface PrefixOptions<P extends string = string> {
   /** Lists only keys that start with this string. Default: all keys. */
   prefix?: P | undefined
-  /** Lists only keys that sort after this string. Pass the last key of one page to get the next page. */
+  /**
+   * Lists only keys that sort after this string. Pass the last key of one page to get the next page.
+   *
+   * Pages are not a snapshot, but a key that exists throughout appears exactly once.
+   */
   after?: string | undefined
   /** Maximum number of keys, at least 1. A shorter result is the last page. Default: no limit. */
   limit?: number | undefined
@@ -108,6 +112,10 @@ export interface StateHost {
   codec: Codec
   /** Whether `codec` wraps the output of a namespace's own codec in a JSON string of base64. */
   isBase64: boolean
+  /** The option `limits.valueBytesMax`, or its default. */
+  valueBytesMax: number
+  /** Names a key in the errors of `update` and of the codec, for a feature whose keys mean nothing to its callers. */
+  describeKey?(key: string): string
   /**
    * Prefix of this namespace's keys: {@link SPACES}, the namespace's name and U+0000. Empty for
    * `cluster.state`.
@@ -166,7 +174,7 @@ export class State<S extends SchemaShape = NoSchema> {
     const fence = this.#checkLockOption(lock)
     const encoded = this.#encode(key, value)
     /** The version as 32 hex digits, followed by one more character if writes are backlogged. */
-    const written = this.#callAddon((native) => {
+    const written = this.#callWithKey(full, (native) => {
       if (fence !== undefined) {
         return (
           native.setFenced(fence.request, full, Buffer.from(encoded), ttlMs, ephemeral) ??
@@ -186,6 +194,9 @@ export class State<S extends SchemaShape = NoSchema> {
    * Any `set` or `delete` from another member overrides a default, even an older one. That makes it safe to
    * call before the state has arrived.
    *
+   * It also writes a key that this member knows to be deleted. Of two concurrent defaults, all members keep
+   * the same one.
+   *
    * @throws The errors of {@link State.set}.
    * @example
    * ```ts
@@ -197,7 +208,7 @@ export class State<S extends SchemaShape = NoSchema> {
     rejectOptions('setDefault', options, 'remove them, or use `set` for a value that expires')
     const full = this.#fullKey(key)
     const encoded = this.#encode(key, value)
-    return this.#callAddon((native) => native.setDefault(full, encoded))
+    return this.#callWithKey(full, (native) => native.setDefault(full, encoded))
   }
 
   /**
@@ -212,14 +223,14 @@ export class State<S extends SchemaShape = NoSchema> {
   get<K extends KeyOf<S>>(key: K): ValueOf<S, K> | undefined {
     const full = this.#fullKey(key)
     const json = isJsonCodec(this.#host.codec)
-    const encoded = this.#callAddon((native) => (json ? native.getText(full) : native.getBytes(full)))
+    const encoded = this.#callWithKey(full, (native) => (json ? native.getText(full) : native.getBytes(full)))
     return encoded === null ? undefined : (this.#decode(key, encoded) as ValueOf<S, K>)
   }
 
   /** Returns whether the key has a value in the local replica. */
   has(key: KeyOf<S>): boolean {
     const full = this.#fullKey(key)
-    return this.#callAddon((native) => native.has(full))
+    return this.#callWithKey(full, (native) => native.has(full))
   }
 
   /**
@@ -234,7 +245,7 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   ttlMs(key: KeyOf<S>): number | undefined {
     const full = this.#fullKey(key)
-    const ttlMs = this.#callAddon((native) => native.ttlMs(full))
+    const ttlMs = this.#callWithKey(full, (native) => native.ttlMs(full))
     if (ttlMs === null) return undefined
     return ttlMs < 0 ? Number.POSITIVE_INFINITY : ttlMs
   }
@@ -255,8 +266,11 @@ export class State<S extends SchemaShape = NoSchema> {
     // When this method is a `forEach` callback, `options` is an array index.
     const hasOptions = typeof options === 'object' && options !== null
     const fence = hasOptions ? this.#checkLockOption(argument(deleteOptions, options, '').lock) : undefined
-    if (fence === undefined) return this.#callAddon((native) => native.delete(full))
-    return this.#callAddon((native) => native.deleteFenced(fence.request, full)) ?? throwFenceLost(key, fence)
+    if (fence === undefined) return this.#callWithKey(full, (native) => native.delete(full))
+    return (
+      this.#callWithKey(full, (native) => native.deleteFenced(fence.request, full)) ??
+      throwFenceLost(key, fence)
+    )
   }
 
   /**
@@ -267,6 +281,11 @@ export class State<S extends SchemaShape = NoSchema> {
    * `undefined` to delete the key. It must not be async. If it throws, the value stays and the call rejects
    * with that error. Updates of one key are linearizable; `set` and `delete` of that key are not ordered with
    * them. Updates need a quorum, as locks do.
+   *
+   * Every update rewrites the key, even if `change` throws or returns the same value, and makes an ephemeral
+   * value an ordinary one. Concurrent updates of one key on one member become one write: `watch` skips their
+   * intermediate values, and all of them reject if the last value exceeds a limit. A call that stalls for
+   * lack of CPU can fail with `ERR_HEARSAY_LOCK_LOST`.
    *
    * @throws `ERR_HEARSAY_NO_QUORUM`, `ERR_HEARSAY_TIMEOUT`, `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STOPPED` or
    * an `AbortError`. If the error's `mayHaveRun` is false, nothing was changed; if true, the change takes
@@ -286,7 +305,7 @@ export class State<S extends SchemaShape = NoSchema> {
     argument(callable, change, 'change')
     const { ttlMs, keepTtl = true, timeoutMs, signal, lock } = argument(updateOptions, options ?? {}, '')
     const fence = this.#checkLockOption(lock)
-    this.#callAddon((native) => native.checkWrite(full, 0))
+    this.#callWithKey(full, (native) => native.checkWrite(full, 0))
     const apply = (before: Buffer | undefined): { value: unknown; bytes: Buffer | undefined } => {
       // Copy the input and the output, because the `bytes` codec would share its arrays with the caller.
       const current = before === undefined ? undefined : this.#decode(key, Buffer.from(before))
@@ -295,11 +314,12 @@ export class State<S extends SchemaShape = NoSchema> {
       const bytes = value === undefined ? undefined : Buffer.from(this.#encode(key, value))
       // Check the size here, so that an oversized value fails only this call, not the others that are batched
       // with it.
-      this.#callAddon((native) => native.checkWrite(full, bytes?.length ?? 0))
+      this.#callWithKey(full, (native) => native.checkWrite(full, bytes?.length ?? 0))
       return { value, bytes }
     }
+    const subject = this.#describeKey(key)
     const run = (): Promise<unknown> =>
-      this.#host.updates.run(full, { shortKey: key, apply, ttlMs, keepTtl, timeoutMs, signal, fence })
+      this.#host.updates.run(full, { subject, apply, ttlMs, keepTtl, timeoutMs, signal, fence })
     return (await this.#host.telemetry.trace('update', this.#namespace, run)) as R
   }
 
@@ -423,7 +443,10 @@ export class State<S extends SchemaShape = NoSchema> {
     try {
       await this.#host.durability.spread(full, key, { ...checked, timeoutMs })
     } catch (error) {
-      throw explainUnknownKey(key, error)
+      if (codeOf(error) !== 'ERR_HEARSAY_KEY') throw error
+      // The key is either invalid, in which case this throws, or unknown.
+      this.#callAddon((native) => native.checkWrite(full, 0))
+      throw unknownKeyError(key)
     }
   }
 
@@ -475,7 +498,7 @@ export class State<S extends SchemaShape = NoSchema> {
     const fence = this.#checkLockOption(lock)
     throwIfAborted(wait.signal)
     const written =
-      this.#callAddon((native) => native.forceDelete(full, fence?.request)) ??
+      this.#callWithKey(full, (native) => native.forceDelete(full, fence?.request)) ??
       throwFenceLost(key, fence as CheckedFence)
     await this.#spreadOwnWrite(key, { version: written.slice(0, 32), ...wait }, fence)
   }
@@ -519,16 +542,20 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   #callAddon<T>(call: (native: NativeCluster) => T): T {
+    return callAddon(this.#host.native(), call)
+  }
+
+  /** Calls the addon for the key `full`, and explains the encoding and the prefix that the caller cannot see. */
+  #callWithKey<T>(full: string, call: (native: NativeCluster) => T): T {
     try {
-      return callAddon(this.#host.native(), call)
+      return this.#callAddon(call)
     } catch (error) {
-      const { space, isBase64 } = this.#host
-      if (isBase64 && codeOf(error) === 'ERR_HEARSAY_VALUE') throw explainBase64(error)
-      if (space !== '' && codeOf(error) === 'ERR_HEARSAY_CODEC')
-        throw new HearsayError('ERR_HEARSAY_CODEC', messageOf(error).replace(space, ''))
-      // The key length in the addon's error includes the namespace prefix, which the caller cannot see. Add
-      // the length of that prefix to the message.
-      if (space === '' || codeOf(error) !== 'ERR_HEARSAY_KEY' || / got 0$/.test(messageOf(error))) throw error
+      const { space, isBase64, valueBytesMax } = this.#host
+      if (isBase64 && codeOf(error) === 'ERR_HEARSAY_VALUE') throw explainBase64(error, valueBytesMax)
+      if (codeOf(error) === 'ERR_HEARSAY_CODEC')
+        throw new HearsayError('ERR_HEARSAY_CODEC', `the value of '${this.#shortKey(full)}' is not UTF-8`)
+      // The key length in the addon's error includes the namespace prefix, except for an empty key.
+      if (space === '' || full === '' || codeOf(error) !== 'ERR_HEARSAY_KEY') throw error
       const text = `${messageOf(error)}, ${Buffer.byteLength(space)} of them for the namespace`
       throw new HearsayError('ERR_HEARSAY_KEY', text)
     }
@@ -588,20 +615,22 @@ export class State<S extends SchemaShape = NoSchema> {
     return full.slice(this.#host.space.length)
   }
 
+  #describeKey(key: string): string {
+    return this.#host.describeKey?.(key) ?? `'${key}'`
+  }
+
   #encode(key: string, value: unknown): string | Uint8Array {
-    return encode(this.#host.codec, `the value of '${key}'`, value)
+    return encode(this.#host.codec, `the value of ${this.#describeKey(key)}`, value)
   }
 
   #decode(key: string, encoded: string | Buffer): unknown {
-    return decode(this.#host.codec, `the value of '${key}'`, encoded)
+    return decode(this.#host.codec, `the value of ${this.#describeKey(key)}`, encoded)
   }
 }
 
 /** Extends the addon's error for an oversized value, which counts the bytes after their base64 encoding. */
-function explainBase64(error: unknown): unknown {
-  const limit = /at most (\d+) bytes/.exec(messageOf(error))?.[1]
-  if (limit === undefined) return error
-  const room = 3 * Math.floor((Number(limit) - '""'.length) / 4)
+function explainBase64(error: unknown, valueBytesMax: number): HearsayError {
+  const room = 3 * Math.floor((valueBytesMax - '""'.length) / 4)
   const why = `a namespace with its own codec stores base64, which leaves room for ${room} bytes`
   const remedy = 'Split the value, or raise limits.valueBytesMax.'
   return new HearsayError('ERR_HEARSAY_VALUE', `${messageOf(error)} as base64: ${why}. ${remedy}`)

@@ -49,8 +49,8 @@ export type CurrentValue<S extends SchemaShape, K extends string> =
 
 /** @internal One call of `state.update`, with checked arguments. */
 export interface Update {
-  /** The key without its namespace prefix, for errors. */
-  shortKey: string
+  /** How errors name the key, such as `'orders'`. */
+  subject: string
   /** Runs the caller's function on the encoded value. Returns its result, and that result encoded. */
   apply(bytes: Buffer | undefined): { value: unknown; bytes: Buffer | undefined }
   ttlMs: number | undefined
@@ -124,7 +124,7 @@ export class Updates {
     if (this.#pendingCallCount >= PENDING_CALLS_MAX) {
       this.#limitReached('pending updates', PENDING_CALLS_MAX)
       this.#slowCalls.measure('update', key, performance.now(), 'ERR_HEARSAY_BUSY')
-      const text = `'${update.shortKey}' was not updated: ${PENDING_CALLS_MAX} updates of this member are pending`
+      const text = `${update.subject} was not updated: ${PENDING_CALLS_MAX} updates of this member are pending`
       throw new HearsayError('ERR_HEARSAY_BUSY', text)
     }
     const queue = this.#queues.get(key) ?? this.#createQueue(key)
@@ -310,6 +310,6 @@ function updateFailedError(call: PendingUpdate, error: unknown, mayHaveRun: bool
   const state = mayHaveRun
     ? 'The change may still take effect; do not repeat it unless it is idempotent'
     : 'Nothing was changed'
-  const text = `update of '${call.update.shortKey}' failed: ${messageOf(error)}. ${state}.`
+  const text = `update of ${call.update.subject} failed: ${messageOf(error)}. ${state}.`
   return new HearsayError(code, text, { cause: error, mayHaveRun })
 }

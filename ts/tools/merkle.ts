@@ -83,7 +83,12 @@ export class MerkleTree {
     return this.#calls.has(this.#id, key)
   }
 
-  /** Removes all keys. */
+  /**
+   * Removes all keys.
+   *
+   * This frees the tree's memory immediately: about 200 bytes per key plus the key, outside the JavaScript
+   * heap. A dropped tree is freed only after a garbage collection.
+   */
   clear(): void {
     this.#native.clear()
   }

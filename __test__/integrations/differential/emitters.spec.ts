@@ -1,4 +1,5 @@
-// The differences that are named here are listed in docs/integrations/graphql-subscriptions.md and mqemitter.md.
+// Each known difference is named here. Those that users notice are also in
+// docs/integrations/graphql-subscriptions.md and mqemitter.md.
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { PubSub } from 'graphql-subscriptions'

@@ -1,4 +1,5 @@
-// The differences that are named here are listed in docs/integrations/rate-limit.md.
+// Each known difference is named here. Those that users notice are also in
+// docs/integrations/rate-limit.md.
 import './stepped-clock.js'
 import 'reflect-metadata'
 import { EventEmitter } from 'node:events'

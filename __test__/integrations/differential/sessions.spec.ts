@@ -1,7 +1,7 @@
 // Runs seeded sequences of requests on the host's in-memory session store, and on hearsay over three members.
 // `HEARSAY_SIM_SEEDS` selects other seeds.
 //
-// The comparison allows for the differences in docs/integrations/express-session.md, and for no others:
+// The comparison allows for these differences, and for no others:
 // 1. A session that has ended cannot be written again (both references).
 // 2. A request that leaves its cookie unchanged does not store it (`ExpressReference`).
 // 3. A session is stored as JSON, and removed when it expires (`FastifyReference`).

@@ -1,7 +1,7 @@
 // Runs random sequences of Socket.IO's public calls on one server without an adapter, and on three members with
 // hearsay's. The application and its clients must observe the same. HEARSAY_SIM_SEEDS selects the seeds.
 //
-// The sequences avoid these differences, which docs/integrations/socket.io.md lists too:
+// The sequences avoid these differences:
 //
 // - Only calls of one server keep their order, so each step uses one server and settles before the next.
 // - `fetchSockets` returns copies of remote sockets, so their rooms and data are compared between steps.

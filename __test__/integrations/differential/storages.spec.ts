@@ -1,4 +1,5 @@
-// The differences that are named here are listed in docs/integrations/keyv.md and unstorage.md.
+// Each known difference is named here. Those that users notice are also in
+// docs/integrations/keyv.md and unstorage.md.
 import test from 'ava'
 import { Keyv as InstalledKeyv } from 'keyv'
 import { Keyv as Keyv6 } from 'keyv6'

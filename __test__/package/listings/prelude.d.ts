@@ -94,6 +94,7 @@ declare const database: NonNullable<import('better-auth').BetterAuthOptions['dat
 declare function apply(key: string, value: unknown): void
 declare function backup(when: unknown): Promise<void>
 declare function charge(invoice: object, options: { fencing: number; signal: AbortSignal }): Promise<void>
+declare function copyShard(shard: string, from: string[], signal: AbortSignal): Promise<void>
 declare function fetchRows(signal: AbortSignal): Promise<object[]>
 declare function handle(id: string): void
 declare function processBatch(partition: string, offset: unknown, signal: AbortSignal): Promise<number>

@@ -110,6 +110,16 @@ const FAULTS: Record<string, Fault> = {
     await fleet.cut(minority, fleet.others(...minority))
     await fleet.untilDivided('during a partition', fleet.others(...minority))
   },
+  async 'split of all workers while functions hang'(fleet, victim, random) {
+    const hanging = random.choose([fleet.others(), fleet.others(), fleet.others(victim), [victim]])
+    for (const index of hanging) await fleet.at(index).call('hang', random.pick(12))
+    await Promise.all(fleet.others().map((index) => fleet.cut([index], fleet.others(index))))
+    const isIdle = async () => (await ask<string[]>(fleet.workers, 'keys')).flat().length === 0
+    await until('all leases expire', 100_000, isIdle)
+    await ask(fleet.workers, 'heal')
+    await fleet.untilDivided('while functions hang', fleet.others(), Number.POSITIVE_INFINITY)
+    await ask(fleet.workers, 'finish')
+  },
   async 'cut link to the lock coordinator'(fleet, _victim, random, coordinator) {
     await fleet.cut([random.choose(fleet.others(coordinator))], [coordinator])
     await sleep(OUTLASTS_LEASE_MS)
@@ -144,6 +154,7 @@ for (let seed = first; seed < first + count; seed++) {
       await ask(fleet.workers, 'heal')
       await fleet.untilDivided(`after the ${name}`)
       t.deepEqual(Object.assign({}, ...(await ask<object>(fleet.workers, 'failures'))), {})
+      t.deepEqual((await ask<string[]>(fleet.workers, 'doubled')).flat(), [])
     }
     const { overlaps, tenureCount } = await fleet.judge()
     t.deepEqual(overlaps, [])

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Cluster, type ClusterOptions, type Held } from '../../../ts/index.js'
 import { faults } from '../../../ts/testing.js'
 import { answer } from '../../support/calls.mjs'
+import { gate } from '../../support/gate.js'
 import type { Sample } from './checker.js'
 
 const SAMPLE_INTERVAL_MS = 50
@@ -13,6 +14,10 @@ const FINISH_MS = 120
 const { SAMPLES_FILE = '', IGNORES_LEASE } = process.env
 const running = new Map<Held, string>()
 let cluster: Cluster
+/** The lock of the function that hangs after its abort, and the query that it waits for. */
+let hung: { held: Held; query: ReturnType<typeof gate> } | undefined
+/** The keys that have started while they were still running in this process. */
+const doubled: string[] = []
 
 /** The monotonic clock of the machine, which all its processes share. */
 const now = () => Number(process.hrtime.bigint() / 1_000n)
@@ -26,10 +31,11 @@ function sample(): void {
 }
 
 async function work(key: string, held: Held): Promise<void> {
+  if ([...running.values()].includes(key)) doubled.push(key)
   running.set(held, key)
   sample()
   await sleep(1e9, undefined, IGNORES_LEASE ? {} : { signal: held.signal }).catch(() => {})
-  await sleep(FINISH_MS)
+  await (hung?.held === held ? hung.query.opened : sleep(FINISH_MS))
   sample()
   running.delete(held)
 }
@@ -43,6 +49,12 @@ answer({
   ready: () => cluster.ready({ timeoutMs: 100_000 }),
   keys: () => working().map(([, key]) => key),
   sample,
+  hang(index: number) {
+    const [held] = working().at(index % working().length) ?? []
+    hung = held && { held, query: gate() }
+  },
+  finish: () => hung?.query.open(),
+  doubled: () => doubled,
   voting: () => ({
     liveVoters: cluster.voters().filter(({ status }) => status === 'alive').length,
     isCoordinator: cluster

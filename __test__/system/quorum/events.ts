@@ -50,7 +50,7 @@ const rollingRestart: Event = {
 }
 
 const crash: Event = {
-  title: 'The coordinator crashes and restarts',
+  title: 'The coordinator crashes and restarts¹',
   async cause(deployment) {
     const coordinator = await deployment.coordinator()
     await deployment.kill([coordinator])

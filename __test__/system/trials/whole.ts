@@ -1,5 +1,5 @@
 // `npm run test:system -- whole`: runs one application with all features on real processes, under random
-// faults. See docs/contributors/whole-system-test.md.
+// faults. See __test__/system/trials/README.md.
 import { randomInt } from 'node:crypto'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,4 +1,4 @@
-// A server of jobs.mjs. It uses hearsay only for cron jobs, so the older release creates no voters.
+// A server of jobs.mjs. It uses hearsay only for cron jobs.
 
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'

@@ -1,7 +1,6 @@
 // A mixed cluster with keys: members of each version join through the other one, and streams of both kinds work in both directions, also
 // during and after a key rotation. Also the upgrade of a cluster without keys.
 
-import { rejects } from 'node:assert'
 import { randomBytes } from 'node:crypto'
 import { until } from '../../support/until.mjs'
 
@@ -82,19 +81,19 @@ export async function checkKeys(older, newer) {
 }
 
 /**
- * Upgrades a cluster without keys on a network address, by the step that the new release's error names. The
- * members have no storage, so the state survives only if each new member joins. Throws if a step fails.
+ * Upgrades a cluster without keys on a network address. The members have no storage, so the state
+ * survives only if each new member joins. Throws if a step fails.
  * @param {Library} older
  * @param {Library} newer
  */
 export async function checkWithoutKeys(older, newer) {
   /** @type {Member[]} */
   const members = []
-  const network = { bind: '0.0.0.0:0', advertise: '127.0.0.1', logger: {} }
-  /** @type {(library: Library, name: string, step?: object) => Promise<void>} */
-  const join = async ({ Cluster }, name, step) => {
+  const network = { bind: '0.0.0.0:0', advertise: '127.0.0.1', keys: ['none'], logger: {} }
+  /** @type {(library: Library, name: string) => Promise<void>} */
+  const join = async ({ Cluster }, name) => {
     const seeds = members.map(({ cluster }) => cluster.self.address)
-    const cluster = await Cluster.start({ ...network, name, seeds, ...step })
+    const cluster = await Cluster.start({ ...network, name, seeds })
     const heard = new Set()
     members.push({ cluster, heard })
     cluster.subscribe('news', (text) => void heard.add(text))
@@ -102,20 +101,19 @@ export async function checkWithoutKeys(older, newer) {
     await cluster.ready({ timeoutMs })
     await exchange(members, `${name} joined`)
   }
-  /** @type {(library: Library, name: string, step?: object) => Promise<void>} */
-  const replaceOldest = async (library, name, step) => {
+  /** @type {(library: Library, name: string) => Promise<void>} */
+  const replaceOldest = async (library, name) => {
     const before = members[0].cluster.state.keys()
     await members.shift()?.cluster.leave()
-    await join(library, name, step)
+    await join(library, name)
     const lost = before.filter((key) => !members.at(-1)?.cluster.state.has(key))
     if (lost.length > 0) throw new Error(`${name} lacks ${lost.join(', ')}`)
   }
   try {
     for (const n of [1, 2, 3]) await join(older, `old-${n}`)
-    await rejects(join(newer, 'unchanged'), /already runs without keys, set keys: \['none'\]/)
-    for (const n of [1, 2, 3]) await replaceOldest(newer, `new-${n}`, { keys: ['none'] })
+    for (const n of [1, 2, 3]) await replaceOldest(newer, `new-${n}`)
     for (const n of [1, 2, 3]) await replaceOldest(older, `rolled-back-${n}`)
-    console.log("without keys: an upgrade with keys: ['none'] and a rollback lose no value")
+    console.log('without keys: an upgrade and a rollback lose no value')
   } finally {
     await Promise.all(members.map(({ cluster }) => cluster.stop()))
   }

@@ -3,12 +3,13 @@
 // and needs their tombstones to have expired: run this under `faketime -f -2d`.
 
 import { execFile } from 'node:child_process'
+import { once } from 'node:events'
 import { cp, rm } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
-import type { Cluster } from '../../../ts/index.js'
+import type { Cluster, RosterMember } from '../../../ts/index.js'
 
 const [directory, output] = process.argv.slice(2)
 if (directory === undefined || output === undefined)
@@ -60,6 +61,16 @@ const cookie = { expires: new Date(Date.now() + FIFTY_YEARS_MS) }
 for (const id of ['active', 'logged-out'])
   await promisify(sessions.set).call(sessions, id, { cookie, user: id })
 await promisify(sessions.destroy).call(sessions, 'logged-out')
+const running = new Set<string>()
+for (const member of [a, b, c]) {
+  await member.roster('users').join(() => {})
+  member.leadEach('partitions', ['0', '1', '2'], async (key, { signal }) => {
+    running.add(key)
+    await once(signal, 'abort')
+  })
+}
+const isActive = ({ status }: RosterMember): boolean => status === 'active'
+while (running.size < 3 || !c.roster('users').members().every(isActive)) await sleep(100)
 await sleep(SAVED_WITHIN_MS)
 
 // Only the directory of `c` and the backup have the seventh order.

@@ -4,17 +4,28 @@ export interface Candidate {
   readonly accepts: ReadonlySet<string>
   /** The keys that the previous division gave it, oldest first. */
   readonly previous: readonly string[]
+  /** At least 0 and below 1. If the keys do not divide evenly, the workers with the lowest ranks get one more. */
+  readonly rank: number
+  /** Whether the previous division did not have this worker. */
+  readonly isNew: boolean
 }
 
-interface Share {
-  readonly accepts: ReadonlySet<string>
+interface Share extends Candidate {
   readonly keys: Set<string>
 }
+
+/** Orders shares by size, and those of equal size by rank. */
+const loadOf = ({ keys, rank }: Share): number => keys.size + rank
+
+/** Only a new worker takes a key for its rank, so that a change of the list moves no key needlessly. */
+const mayTake = (taker: Share, giver: Share): boolean =>
+  giver.keys.size >= taker.keys.size + 2 || (taker.isNew && loadOf(giver) > loadOf(taker) + 1)
 
 /**
  * Gives each key to one worker that accepts it, and returns the keys of each worker, oldest first.
  *
- * A key stays with its previous worker, unless another worker that accepts it has at least two keys fewer.
+ * A key stays with its previous worker, unless another worker that accepts it has at least two keys fewer. A new
+ * worker with a lower rank needs only one fewer, or the first worker would keep every job that has a single key.
  */
 export function divide(workers: readonly Candidate[]): string[][] {
   const placed = new Set<string>()
@@ -22,8 +33,9 @@ export function divide(workers: readonly Candidate[]): string[][] {
     placed.add(key)
     share.keys.add(key)
   }
-  const shares = workers.map(({ accepts, previous }) => {
-    const share: Share = { accepts, keys: new Set() }
+  const shares = workers.map((worker) => {
+    const { accepts, previous } = worker
+    const share: Share = { ...worker, keys: new Set() }
     for (const key of previous) if (accepts.has(key) && !placed.has(key)) place(key, share)
     return share
   })
@@ -37,7 +49,7 @@ export function divide(workers: readonly Candidate[]): string[][] {
 function smallestThatAccepts(key: string, shares: readonly Share[]): Share {
   let smallest: Share | undefined
   for (const share of shares)
-    if (share.keys.size < (smallest?.keys.size ?? Number.POSITIVE_INFINITY) && share.accepts.has(key))
+    if ((smallest === undefined || loadOf(share) < loadOf(smallest)) && share.accepts.has(key))
       smallest = share
   return smallest as Share
 }
@@ -48,7 +60,7 @@ function moveToSmallerShares(shares: readonly Share[]): boolean {
   const takers = new Map<Share, Map<Share, string[]>>(shares.map((share) => [share, new Map()]))
   let hasMoved = false
   while (takers.size > 0) {
-    const [taker, offers] = [...takers].reduce((a, b) => (b[0].keys.size < a[0].keys.size ? b : a))
+    const [taker, offers] = [...takers].reduce((a, b) => (loadOf(b[0]) < loadOf(a[0]) ? b : a))
     if (takeOne(taker, offers, shares)) hasMoved = true
     else takers.delete(taker)
   }
@@ -57,8 +69,8 @@ function moveToSmallerShares(shares: readonly Share[]): boolean {
 
 /** Moves a key to `taker` from the largest share that has a suitable one. Returns false if none has. */
 function takeOne(taker: Share, offers: Map<Share, string[]>, shares: readonly Share[]): boolean {
-  const givers = shares.filter(({ keys }) => keys.size >= taker.keys.size + 2)
-  for (const giver of givers.sort((a, b) => b.keys.size - a.keys.size)) {
+  const givers = shares.filter((giver) => mayTake(taker, giver))
+  for (const giver of givers.sort((a, b) => loadOf(b) - loadOf(a))) {
     const offer = offers.get(giver) ?? [...giver.keys].filter((key) => taker.accepts.has(key))
     offers.set(giver, offer)
     // Take the newest key, which may not have started yet.

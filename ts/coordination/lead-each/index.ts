@@ -1,7 +1,10 @@
+import { offAbort, onAbort } from '../../common/abort.js'
 import { object, wrongArgument } from '../../common/check.js'
 import { HearsayError } from '../../common/errors.js'
 import { signal } from '../../common/wait.js'
 import { checkKey, type Held } from '../lock.js'
+import type { KeyBudget } from './key-budget.js'
+import { WorkerList } from './lists.js'
 import { Worker, type WorkerHost } from './worker.js'
 
 /** @internal Name of the internal namespace of `leadEach`. */
@@ -22,7 +25,17 @@ export interface LeadEachOptions {
   signal?: AbortSignal | undefined
 }
 
-/** This member's part in `leadEach`. */
+/**
+ * This member's part in `leadEach`. All keys and workers count the same, and a member that calls `leadEach` twice
+ * with one name counts as two workers.
+ *
+ * Every member stores each worker's list, at 13 bytes per key. The division is one state value, so the lists of a
+ * job can have about 75,000 distinct keys by default. Beyond that, or on a worker that cannot join because the state
+ * is full, `health()` reports `work-failing`.
+ *
+ * A worker that has lost its lease while a function hangs gets only keys that no sound worker lists, and never that
+ * function's key, until the function has settled.
+ */
 export interface LeadingEach extends AsyncDisposable {
   /** The keys that this member currently leads, in no particular order. Each read returns a new array. */
   readonly keys: string[]
@@ -30,13 +43,17 @@ export interface LeadingEach extends AsyncDisposable {
    * Replaces this member's list. Keys that are no longer in it stop on this member. The others keep running,
    * unless an even division needs them elsewhere. After `stop`, the call has no effect.
    *
+   * A list has at most 10,000 keys, and one for each 32 bytes of `limits.valueBytesMax`. Duplicates count toward
+   * that limit, and run once. All lists of a member have at most 60,000 keys together.
+   *
    * @throws As `leadEach` for an invalid list, and as `state.set` if the state is full. The old list then stays.
    */
   setKeys(keys: Iterable<string>): void
   /**
    * Hands over all keys of this member: aborts their signals, and releases each key when its function has settled.
    *
-   * The promise resolves after that, so these functions must not await it.
+   * The promise resolves after that, so these functions must not await it. `shutdown` does the same within its
+   * timeout. After `leave`, a member gets no more locks, so call `stop` first if the functions save with `update`.
    */
   stop(): Promise<void>
 }
@@ -45,6 +62,7 @@ export interface LeadingEach extends AsyncDisposable {
 export interface LeadEachHost extends WorkerHost {
   /** The option `limits.valueBytesMax`, if it is set. */
   valueBytesMax: number | undefined
+  keyBudget: KeyBudget
 }
 
 /** @internal See `Cluster.leadEach`. `space` is the name of a namespace, or empty. */
@@ -61,13 +79,37 @@ export function leadEach(
   if (typeof work !== 'function') throw wrongArgument('the third argument of leadEach', 'a function', work)
   const { signal } = leadEachOptions(options ?? {}, 'leadEach')
   const worker = new Worker(host, { space, name, work })
-  worker.setKeys(list)
-  const { stop } = worker.start(signal)
+  const { keyBudget } = host
+  const shownList = new WorkerList(host, space, name)
+  let isStopped = signal?.aborted === true
+  const setKeys = (next: string[]): void => {
+    if (isStopped) return
+    const distinct = new Set(next)
+    keyBudget.check(worker, distinct.size)
+    worker.setKeys(next)
+    // An abort listener of a removed key may have stopped the worker.
+    if (isStopped) return
+    keyBudget.set(worker, distinct.size)
+    shownList.set(distinct)
+  }
+  const releaseKeys = (): void => {
+    isStopped = true
+    keyBudget.set(worker, 0)
+    shownList.delete()
+    offAbort(signal, releaseKeys)
+  }
+  setKeys(list)
+  onAbort(signal, releaseKeys)
+  const seat = worker.start(signal)
+  const stop = (): Promise<void> => {
+    releaseKeys()
+    return seat.stop()
+  }
   return {
     get keys() {
       return worker.leadingKeys()
     },
-    setKeys: (next) => worker.setKeys(checkKeys(name, next, host.valueBytesMax)),
+    setKeys: (next) => setKeys(checkKeys(name, next, host.valueBytesMax)),
     stop,
     [Symbol.asyncDispose]: stop,
   }

@@ -3,7 +3,16 @@ import { attempt, codeOf } from '../../common/errors.js'
 import { DELAY_MAX_MS, sleep } from '../../common/timers.js'
 import type { Held } from '../lock.js'
 import { divide } from './divide.js'
-import { type Announcement, type Division, NO_PLAN, pack, type Records, tenureId, unpack } from './records.js'
+import {
+  type Announcement,
+  type Division,
+  NO_PLAN,
+  pack,
+  type Records,
+  rankOf,
+  tenureId,
+  unpack,
+} from './records.js'
 
 /** Changes within this time share one plan. */
 const PLAN_DELAY_MS = 1
@@ -75,7 +84,8 @@ export class Planner {
       else if (known !== undefined) known.isAnnounced = false
       return
     }
-    const fields = { token: announcement.token, ...this.#listOf(announcement), isAnnounced: true }
+    const { token, isSpare } = announcement
+    const fields = { token, isSpare, ...this.#listOf(announcement), isAnnounced: true }
     if (known !== undefined && (known.status !== 'gone' || known.token === announcement.token)) {
       Object.assign(known, fields)
       this.#planSoon()
@@ -135,11 +145,8 @@ export class Planner {
     // A plan without an unchecked worker would move all its keys. The end of the check plans again.
     if (this.#term.signal.aborted || workers.some(([, { status }]) => status === 'unchecked')) return
     const previous = this.#written ?? this.#host.division()
-    const seated = workers
-      .filter(([, { status }]) => status === 'seated')
-      .map(([seat, { token, accepts }]) => ({ id: tenureId(seat, token), accepts }))
-    const shares = divide(seated.map(({ id, accepts }) => ({ accepts, previous: unpack(previous[id]) })))
-    const division = Object.fromEntries(seated.map(({ id }, index) => [id, pack(shares[index] ?? [])]))
+    const seated = workers.filter(([, { status }]) => status === 'seated')
+    const division = nextDivision(seated, previous)
     if (JSON.stringify(division) === JSON.stringify(this.#written)) return
     this.#host.records.plans.set(this.#host.seat, { token: this.#token, division })
     this.#written = division
@@ -149,4 +156,22 @@ export class Planner {
   #inBackground(task: Promise<void>): void {
     task.catch((error: unknown) => this.#term.abort(error))
   }
+}
+
+/** Divides the keys among these workers. A spare worker gets only keys that no other kind of worker lists. */
+function nextDivision(workers: readonly [seat: string, worker: Worker][], previous: Division): Division {
+  const regularLists = [...new Set(workers.flatMap(([, { isSpare, accepts }]) => (isSpare ? [] : [accepts])))]
+  const isLeftOver = (key: string): boolean => !regularLists.some((list) => list.has(key))
+  const candidates = workers.map(([seat, { token, accepts, isSpare }]) => {
+    const id = tenureId(seat, token)
+    return {
+      id,
+      accepts: isSpare ? new Set([...accepts].filter(isLeftOver)) : accepts,
+      previous: unpack(previous[id]),
+      rank: rankOf(seat),
+      isNew: previous[id] === undefined,
+    }
+  })
+  const shares = divide(candidates)
+  return Object.fromEntries(candidates.map(({ id }, index) => [id, pack(shares[index] ?? [])]))
 }

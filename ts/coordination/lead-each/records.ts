@@ -1,8 +1,16 @@
 // What the workers of one `leadEach` name share through the state. Each entry is ephemeral and has one writer.
-import { createHash } from 'node:crypto'
+import { createHash, randomUUID } from 'node:crypto'
 import { attempt } from '../../common/errors.js'
 import { countMalformed, expectMalformed } from '../../common/malformed.js'
-import { isCount, isRecord, isString, recordOf, type Shape } from '../../common/shapes.js'
+import {
+  isBoolean,
+  isCount,
+  isRecord,
+  isString,
+  optional,
+  recordOf,
+  type Shape,
+} from '../../common/shapes.js'
 import type { State } from '../../state/state.js'
 
 /** Characters of a key's digest, which are 72 bits. */
@@ -24,6 +32,8 @@ export interface Announcement {
   token: number
   /** The worker's list, sorted so that equal lists are equal strings. */
   keys: Packed
+  /** Set while functions of an earlier tenure still run. The worker may be hung, so any other is preferred. */
+  isSpare?: boolean | undefined
 }
 
 /** The keys of each worker, by its {@link tenureId}. */
@@ -39,10 +49,30 @@ export interface Plan {
 /** Reserves a worker's entry, so that it can become the planner when the state has no room for new entries. */
 export const NO_PLAN: Plan = { token: 0, division: {} }
 
+const RANK_DIGITS = 8
+
+/** Returns a new, unique seat. It begins with a hash of the job and the member, which {@link rankOf} reads. */
+export function createSeat(space: string, job: string, member: string): string {
+  const hash = createHash('sha256').update(`${space}\0${job}\0${member}`).digest('hex')
+  return hash.slice(0, RANK_DIGITS) + randomUUID().slice(RANK_DIGITS)
+}
+
+/** Orders the workers of a job, differently for each job. The result is at least 0 and below 1. */
+export function rankOf(seat: string): number {
+  return Math.max(0, Number.parseInt(seat.slice(0, RANK_DIGITS), 16) || 0) / 16 ** RANK_DIGITS
+}
+
 /** Identifies one tenure of a seat. A worker that regains its seat has lost its keys, and counts as new. */
 export const tenureId = (seat: string, token: number): string => `${seat} ${token}`
 
-const isAnnouncement = recordOf<Announcement>({ token: isCount, keys: isString })
+/** The prefix of the state keys of all {@link Announcement}s. `space\0name/seat` follows. */
+export const ANNOUNCEMENT_PREFIX = 'seat\0'
+
+export const isAnnouncement: Shape<Announcement> = recordOf<Announcement>({
+  token: isCount,
+  keys: isString,
+  isSpare: optional(isBoolean),
+})
 const isDivision = (value: unknown): value is Division =>
   isRecord(value) && Object.values(value).every(isString)
 const isPlan = recordOf<Plan>({ token: isCount, division: isDivision })
@@ -108,7 +138,7 @@ export function openRecords(namespace: { state: State }, space: string, name: st
   // A name has no slash, so this is no prefix of another name's entries.
   const group = `${space}\0${name}/`
   return {
-    announcements: new SeatRecords(namespace, `seat\0${group}`, isAnnouncement),
+    announcements: new SeatRecords(namespace, ANNOUNCEMENT_PREFIX + group, isAnnouncement),
     plans: new SeatRecords(namespace, `plan\0${group}`, isPlan),
   }
 }

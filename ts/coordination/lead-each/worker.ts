@@ -4,12 +4,14 @@
 //   share one lease, so a worker has its seat exactly while it can hold the locks of keys.
 // - One seated worker is elected *planner*, and writes the division to the state.
 // - Each key is the task `name/key`. Only its lock excludes a second worker, so a stale plan is harmless.
-import { randomUUID } from 'node:crypto'
+import { after, type Timer } from '../../common/timers.js'
 import type { State } from '../../state/state.js'
-import type { Leading, LeadOptions } from '../lead.js'
+import type { LeadHost, Leading, LeadOptions } from '../lead.js'
 import { type Held, LEAD_SPACE, type Locks } from '../lock.js'
+import { type FailureHost, keyFailureReporter } from './key-failures.js'
 import { Planner, type PlannerHost } from './planner.js'
 import {
+  createSeat,
   type Division,
   digestOf,
   NO_PLAN,
@@ -21,12 +23,28 @@ import {
   unpack,
 } from './records.js'
 
+/** Late functions that settle within this time share one announcement. */
+const ANNOUNCE_DELAY_MS = 1_000
+/** A key that keeps failing starts at most this far apart, which also bounds the wait after a repair. */
+const RETRY_MAX_MS = 16_000
+
+/** How the task of a key differs from other tasks. */
+export type KeyPolicy = Pick<LeadHost, 'failed' | 'retryMaxMs'>
+
 /** What a worker needs of its cluster. */
-export interface WorkerHost {
+export interface WorkerHost extends FailureHost {
+  /** The name of this member. */
+  member: string
   locks: Locks
   /** The internal namespace of announcements and plans. Its name also prefixes the locks of seats. */
   namespace: { name: string; state: State }
-  lead(space: string, name: string, work: (held: Held) => unknown, options?: LeadOptions): Leading
+  lead(
+    space: string,
+    name: string,
+    work: (held: Held) => unknown,
+    options?: LeadOptions,
+    policy?: KeyPolicy,
+  ): Leading
 }
 
 /** The checked arguments of `leadEach`. `space` is the name of the user's namespace, or empty. */
@@ -41,7 +59,8 @@ export class Worker {
   readonly #host: WorkerHost
   readonly #job: Job
   readonly #records: Records
-  readonly #seat = randomUUID()
+  readonly #seat: string
+  readonly #keyPolicy: KeyPolicy
   /** The namespace of the locks of the seats and the planner. */
   readonly #seatSpace: string
   /** This worker's list, by digest. */
@@ -52,20 +71,30 @@ export class Worker {
   #division: Division = {}
   /** The tasks of this worker's share, by key. */
   readonly #tasks = new Map<string, Leading>()
-  /** The tasks that were told to stop, and whose functions have not settled yet. */
-  readonly #stopping = new Set<Promise<unknown>>()
+  /** The tasks that were told to stop, and whose functions have not settled yet, with their keys. */
+  readonly #stopping = new Map<Promise<unknown>, string>()
+  /** Those that have outlasted their seat. No lock excludes a second run here, so their keys are not announced. */
+  #late = new Map<Promise<unknown>, string>()
+  #announcing: Timer | undefined
 
   constructor(host: WorkerHost, job: Job) {
     this.#host = host
     this.#job = job
+    this.#seat = createSeat(job.space, job.name, host.member)
+    this.#keyPolicy = { failed: keyFailureReporter(host, job.name), retryMaxMs: RETRY_MAX_MS }
     this.#records = openRecords(host.namespace, job.space, job.name)
     this.#seatSpace = job.space === '' ? host.namespace.name : `${host.namespace.name}/${job.space}`
   }
 
   /** Takes the seat, and takes it again after each loss, until the result is stopped. */
-  start(signal: AbortSignal | undefined): Leading {
+  start(signal: AbortSignal | undefined): Pick<Leading, 'stop'> {
     const task = this.#seatTask(this.#seat)
-    return this.#host.lead(this.#seatSpace, task, (held) => this.#runSeat(held), { signal })
+    const seat = this.#host.lead(this.#seatSpace, task, (held) => this.#runSeat(held), { signal })
+    const stop = async (): Promise<void> => {
+      await seat.stop()
+      await Promise.all(this.#stopping.keys())
+    }
+    return { stop }
   }
 
   /** The keys whose leases are valid, except those that are being handed over. */
@@ -87,8 +116,22 @@ export class Worker {
 
   #announce(list: ReadonlyMap<string, string>): void {
     const token = this.#seatToken
-    if (token !== undefined)
-      this.#records.announcements.set(this.#seat, { token, keys: pack([...list.keys()].sort()) })
+    if (token === undefined) return
+    const late = new Set(this.#late.values())
+    const keys = pack([...list].flatMap(([digest, key]) => (late.has(key) ? [] : digest)).sort())
+    this.#records.announcements.set(this.#seat, { token, keys, ...(late.size > 0 ? { isSpare: true } : {}) })
+  }
+
+  /** Announces the list again, and retries while the state is full. */
+  #announceSoon(): void {
+    this.#announcing ??= after(ANNOUNCE_DELAY_MS, () => {
+      this.#announcing = undefined
+      try {
+        this.#announce(this.#list)
+      } catch {
+        this.#announceSoon()
+      }
+    }).unref()
   }
 
   async #runSeat({ token, signal, release }: Held): Promise<void> {
@@ -103,9 +146,10 @@ export class Worker {
     } finally {
       this.#seatToken = undefined
       this.#runShare()
+      this.#late = new Map(this.#stopping)
       announcements.delete(this.#seat)
-      // Free the seat first, so that each key's successor already waits when its function returns.
-      await Promise.all([release(), planner?.stop(), ...this.#stopping])
+      // The seat does not wait for the functions, or one that hangs would keep this worker from all other keys.
+      await Promise.all([release(), planner?.stop()])
       plans.delete(this.#seat)
     }
   }
@@ -144,14 +188,17 @@ export class Worker {
     for (const key of share) {
       if (this.#tasks.has(key)) continue
       const run = (held: Held): unknown => work(key, held)
-      this.#tasks.set(key, this.#host.lead(space, `${name}/${key}`, run))
+      this.#tasks.set(key, this.#host.lead(space, `${name}/${key}`, run, undefined, this.#keyPolicy))
     }
     const obsolete = [...this.#tasks].filter(([key]) => !share.has(key))
     for (const [key] of obsolete) this.#tasks.delete(key)
     // This comes last, because the application's abort listeners may call `setKeys`.
-    for (const [, task] of obsolete) {
-      const stopped: Promise<unknown> = task.stop().then(() => this.#stopping.delete(stopped))
-      this.#stopping.add(stopped)
+    for (const [key, task] of obsolete) {
+      const stopped: Promise<unknown> = task.stop().then(() => {
+        this.#stopping.delete(stopped)
+        if (this.#late.delete(stopped) && this.#seatToken !== undefined) this.#announceSoon()
+      })
+      this.#stopping.set(stopped, key)
     }
   }
 }

@@ -114,6 +114,26 @@ function decodeExtended(bytes: Buffer): unknown {
   return root.value
 }
 
+const encodeValue = (value: unknown): Uint8Array =>
+  isPlainJson(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value)
+
+/** The value of the running {@link encodingOnce}. Like the codec, it is shared by all copies of hearsay. */
+const reuse = perProcess<{ current?: { value: object; bytes?: Uint8Array } | undefined }>(
+  'reused value',
+  () => ({}),
+)
+
+/** Runs synchronous `work`, during which {@link values} encodes `value` at most once. */
+export function encodingOnce<T>(value: object, work: () => T): T {
+  const outer = reuse.current
+  reuse.current = { value }
+  try {
+    return work()
+  } finally {
+    reuse.current = outer
+  }
+}
+
 /**
  * A JSON codec that preserves dates, BigInts and binary data. All binary types decode as `Buffer`.
  *
@@ -121,8 +141,12 @@ function decodeExtended(bytes: Buffer): unknown {
  */
 export const values: ValueCodec = perProcess<ValueCodec>('values codec', () =>
   borrowing({
-    encode: (value) =>
-      isPlainJson(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value),
+    encode: (value) => {
+      const { current } = reuse
+      if (current === undefined || current.value !== value) return encodeValue(value)
+      current.bytes ??= encodeValue(value)
+      return current.bytes
+    },
     decode: (encoded) => {
       const bytes = Buffer.isBuffer(encoded) ? encoded : bufferOf(encoded)
       if (bytes[0] !== EXTENDED_FORMAT_TAG) return JSON.parse(bytes.toString())

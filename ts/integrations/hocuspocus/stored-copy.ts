@@ -12,17 +12,82 @@ export interface StoredCopySource {
   applyUpdate: ApplyUpdate
 }
 
-/** Whether two documents have changes by the same Yjs client. Each `Y.Doc` draws a new client ID. */
-const sharesHistory = (a: Document, b: Document): boolean =>
-  [...a.store.clients.keys()].some((client) => b.store.clients.has(client))
+/** An update that a load hook has applied or returned. */
+interface LoadedUpdate {
+  bytes: Uint8Array
+  /** The clock that each Yjs client reaches in this update, by client ID. */
+  clocks: [client: number, clock: number][]
+}
 
-/** Runs the load hooks on `copy`, as Hocuspocus does. */
-async function loadInto(copy: Document, { load, storages, applyUpdate }: StoredCopySource): Promise<void> {
-  for (const storage of storages) {
-    const loaded = await storage.onLoadDocument?.({ ...load, document: copy })
-    if (loaded instanceof Uint8Array) await applyUpdate(copy, loaded)
-    else if (loaded?.store?.clients instanceof Map) copy.merge(loaded)
+/** The result of one run of the load hooks. */
+interface Read {
+  updates: LoadedUpdate[]
+  /** The client IDs of the documents that the hooks got or returned. Only the hooks edit under these. */
+  hookClients: Set<number>
+}
+
+/** The number of changes by a Yjs client that a document has. */
+function clockOf(document: Document, client: number): number {
+  const last = document.store.clients.get(client)?.at(-1)
+  return last === undefined ? 0 : last.id.clock + last.length
+}
+
+async function withTemporaryDocument<T>(
+  { document, documentName }: onLoadDocumentPayload,
+  use: (temporary: Document) => Promise<T>,
+): Promise<T> {
+  const { gc, gcFilter } = document
+  const temporary = new (document.constructor as typeof Document)(documentName, { gc, gcFilter })
+  try {
+    return await use(temporary)
+  } finally {
+    temporary.destroy()
   }
+}
+
+/** Runs the load hooks as Hocuspocus does. Transactions that only edit the document are left out. */
+function runLoadHooks({ load, storages, applyUpdate }: StoredCopySource): Promise<Read> {
+  return withTemporaryDocument(load, async (document) => {
+    const read: Read = { updates: [], hookClients: new Set([document.clientID]) }
+    document.on('update', (bytes, _origin, _document, { local, beforeState, afterState }) => {
+      if (local) return
+      const clocks = [...afterState].filter(([client, clock]) => clock !== beforeState.get(client))
+      read.updates.push({ bytes, clocks })
+    })
+    for (const storage of storages) {
+      const loaded = await storage.onLoadDocument?.({ ...load, document })
+      if (loaded instanceof Uint8Array) await applyUpdate(document, loaded)
+      else if (loaded !== document && loaded?.store?.clients instanceof Map) {
+        read.hookClients.add(loaded.clientID)
+        document.merge(loaded)
+      }
+    }
+    return read
+  })
+}
+
+const clientsOf = ({ updates, hookClients }: Read): number[] =>
+  updates.flatMap(({ clocks }) => clocks.map(([client]) => client)).filter((one) => !hookClients.has(one))
+
+/**
+ * Reads the updates that the database holds.
+ *
+ * A hook can also build content, such as a template or a default title, and merging that would repeat its text.
+ * Each `Y.Doc` draws a new client ID, so built content has one that neither the open document nor a second read has.
+ */
+async function readStoredUpdates(source: StoredCopySource): Promise<Uint8Array[]> {
+  const { document } = source.load
+  const read = await runLoadHooks(source)
+  const isKnown = (client: number): boolean => document.store.clients.has(client)
+  const readAgain = new Set(clientsOf(read).every(isKnown) ? [] : clientsOf(await runLoadHooks(source)))
+  const isStored = (client: number): boolean =>
+    !read.hookClients.has(client) && (isKnown(client) || readAgain.has(client))
+  // An update with both stored and built content cannot be split, because Yjs records no author of a deletion.
+  // It is merged only if the save would otherwise overwrite stored content.
+  const isWanted = ({ clocks }: LoadedUpdate): boolean =>
+    clocks.every(([client]) => isStored(client)) ||
+    clocks.some(([client, clock]) => isStored(client) && clock > clockOf(document, client))
+  return read.updates.filter(isWanted).map(({ bytes }) => bytes)
 }
 
 /** Returns whether the document has changed. */
@@ -40,30 +105,11 @@ function merge(document: Document, stored: Document, origin: unknown): boolean {
 /**
  * Reads the database's copy of an open document, and merges it under the transaction origin `origin`. Resolves with
  * whether the document has changed, and rejects if a load hook fails.
- *
- * A hook can also build a document, from a template or from HTML. Merging that would repeat its text. Such a
- * document has new client IDs each time, so it shares no history with the open one or with a second read.
  */
 export async function mergeStoredCopy(source: StoredCopySource, origin: unknown): Promise<boolean> {
-  const { document, documentName } = source.load
-  const copies: Document[] = []
-  const read = async (): Promise<Document> => {
-    const { gc, gcFilter } = document
-    const copy = new (document.constructor as typeof Document)(documentName, { gc, gcFilter })
-    copies.push(copy)
-    await loadInto(copy, source)
-    return copy
-  }
-  try {
-    let stored = await read()
-    if (stored.store.clients.size === 0) return false
-    if (!sharesHistory(stored, document)) {
-      const first = stored
-      stored = await read()
-      if (!sharesHistory(stored, first)) return false
-    }
-    return merge(document, stored, origin)
-  } finally {
-    for (const copy of copies) copy.destroy()
-  }
+  const updates = await readStoredUpdates(source)
+  return await withTemporaryDocument(source.load, async (stored) => {
+    for (const update of updates) await source.applyUpdate(stored, update)
+    return merge(source.load.document, stored, origin)
+  })
 }

@@ -39,6 +39,11 @@ export interface Broker {
   clients?: Record<string, { subscriptions?: object; publish(packet: Packet, done: () => void): void }>
   /** The broker's emitter. It queues new messages while `current` is at least `concurrency`. */
   mq?: { current?: number; concurrency?: number }
+  /** The time of each live broker's last heartbeat, by ID. */
+  brokers?: object
+  closed?: boolean
+  authorizePublish?(client: never, packet: never, done: (error?: Error | null) => void): unknown
+  publish?(packet: never, done: (error?: Error | null) => void): unknown
 }
 
 /** A subscription of an MQTT client. */

@@ -39,7 +39,11 @@ export interface PersistenceOptions {
   name?: string | undefined
   /** TTL of messages that are queued for offline clients, in milliseconds. Default one day. */
   keepMs?: number | undefined
-  /** TTL of a session after its client's last connection, in milliseconds, or `Infinity`. Default 30 days. */
+  /**
+   * TTL of a session after its client's last connection, in milliseconds, or `Infinity`. Default 30 days.
+   *
+   * Expiry can be up to 25% late.
+   */
   sessionMs?: number | undefined
   /**
    * Maximum number of unacknowledged messages per client, or `Infinity`. Further messages are dropped and
@@ -102,6 +106,10 @@ function createParts(store: PacketStore, limits: SessionLimits & QueueLimits): P
  * brokers.
  *
  * A client with `clean: false` can reconnect to any broker.
+ *
+ * A queued message is delivered only if it matches a subscription that the current connection was granted,
+ * and is otherwise deleted. It can arrive seconds late and out of order if its receiver changes brokers while
+ * it replicates. A retained message that is too large to store deletes the topic's previous one.
  *
  * @example
  * ```ts
@@ -295,9 +303,18 @@ export class HearsayPersistence {
     return this.#parts.wills.delete(id, brokerId)
   }
 
-  /** Streams the will messages of clients whose brokers are not in `brokers`. */
+  /**
+   * Streams the will messages of clients whose brokers are not in `brokers`.
+   *
+   * aedes passes its own `broker.brokers` to publish these wills. The persistence then publishes them itself,
+   * deletes those that the broker rejects, and streams none.
+   */
   streamWill(brokers: Record<string, unknown> = {}): Readable {
-    return Readable.from(this.#parts.wills.orphans(brokers))
+    const { broker } = this
+    const { wills } = this.#parts
+    return Readable.from(
+      brokers === broker?.brokers ? wills.publishOrphans(broker, brokers) : wills.orphans(brokers),
+    )
   }
 
   /** Stops following changes. The stored data stays. */

@@ -1,10 +1,23 @@
-import { codeOf } from '../../common/errors.js'
+import { warnOnce } from '../../common/check.js'
+import { attempt, codeOf } from '../../common/errors.js'
 import { keyPages } from '../common/pages.js'
-import { copyForStorage, hash, isPacket, type Packet } from './packets.js'
+import { type Broker, copyForStorage, hash, isPacket, type Packet } from './packets.js'
 import type { PacketStore } from './store.js'
 
 /** Prefix of the state keys. It is followed by the hash of a client ID. */
 const WILL_PREFIX = 'w/'
+/** Maximum number of wills that are published concurrently, as in aedes. */
+const PUBLISH_BATCH = 16
+const DROPPED_WARNING =
+  'the will of an MQTT client whose broker has crashed was deleted, because authorizePublish or publish failed ' +
+  'for it. For such a will, aedes hooks get null as the client, unless it has reconnected.'
+
+/** Calls a function of the broker, which can be an application's hook. Rejects however that function fails. */
+function call(start: (done: (error?: Error | null) => void) => unknown): Promise<void> {
+  return new Promise((resolve, reject) => {
+    Promise.resolve(start((error) => (error ? reject(error) : resolve()))).catch(reject)
+  })
+}
 
 /** The will messages of all MQTT clients. */
 export class Wills {
@@ -64,5 +77,39 @@ export class Wills {
       // aedes sweeps from a timer, where the error of a stopped member would crash the process.
       if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
     }
+  }
+
+  /**
+   * Publishes and deletes the orphaned wills in place of aedes, and yields none.
+   *
+   * If a will is rejected, aedes emits `error` before it deletes the will. One client could thus crash all brokers
+   * and their replacements. Filtering is not enough: a hook may answer differently when aedes asks again.
+   */
+  // biome-ignore lint/correctness/useYield: aedes waits for the end of the stream.
+  async *publishOrphans(broker: Broker, brokers: Record<string, unknown>): AsyncGenerator<never> {
+    const batch: Promise<void>[] = []
+    for await (const will of this.orphans(brokers)) {
+      if (broker.closed) break
+      if (batch.push(this.#publish(broker, will)) === PUBLISH_BATCH) await Promise.all(batch.splice(0))
+    }
+    await Promise.all(batch)
+  }
+
+  async #publish(broker: Broker, will: Packet): Promise<void> {
+    const { clientId = '', brokerId } = will
+    // Under the crashed broker's ID, subscribers would compare it with that broker's counter and drop it as a duplicate.
+    const packet = { ...will, brokerId: broker.id } as never
+    try {
+      await call((done) =>
+        broker.authorizePublish?.((broker.clients?.[clientId] ?? null) as never, packet, done),
+      )
+      await call((done) => broker.publish?.(packet, done))
+    } catch (error) {
+      // A broker that shuts down leaves the will to the others.
+      if (broker.closed || codeOf(error) === 'ERR_HEARSAY_STOPPED') return
+      warnOnce('dropped will', () => DROPPED_WARNING)
+    }
+    // A will that cannot be deleted now, for example because the member has stopped, is found again.
+    attempt(() => this.delete(clientId, brokerId))
   }
 }

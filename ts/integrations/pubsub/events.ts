@@ -29,6 +29,9 @@ export interface SubscribeOptions {
    *
    * The subscription continues, and does not wait for a returned promise. If the function throws or rejects,
    * the loop throws an `AbortError` with that `cause`.
+   *
+   * It is also called for a malformed ID, if another server does not send its events in time, and if the ID
+   * is too old to tell. It is not called for the ID `'0'`.
    */
   onGap?: (() => unknown) | undefined
 }
@@ -38,6 +41,9 @@ export interface SubscribeOptions {
  * last event ID.
  *
  * Each server retains the events that it publishes, and those of the topics that it subscribes to.
+ *
+ * An event is limited to `limits.valueBytesMax`. A subscription fails with an `AbortError` if over 10,000
+ * events are queued for it, or if the member leaves.
  *
  * @example
  * ```ts

@@ -1,3 +1,14 @@
+// Rate limits keep one count per key without a quorum, so a count can be wrong while its owner changes or is
+// unresponsive:
+//
+// - In a handover, the higher count wins, which can undo a concurrent reset or refund. A new owner ignores a
+//   cached count if it knows of a later refund, so other refunds survive a rolling update.
+// - If the previous owner is slow to report a count, hits are counted from 0 until the handover arrives, and
+//   are then lost. Hits can also be lost if the new owner pauses, or if the key moves again meanwhile.
+// - A hit whose request timed out can be lost. It can count twice instead if the client is already over its
+//   limit, or if the limit is unknown. Its sender can also count it twice, until an owner answers again.
+// - An unresponsive owner applies a reset when it resumes, which can erase the hits counted in between.
+
 import { createHash } from 'node:crypto'
 import { mayBePaused } from '../../addon/natives.js'
 import type { AnyCluster, ClusterSource } from '../../any-cluster.js'

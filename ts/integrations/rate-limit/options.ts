@@ -5,8 +5,9 @@ import { hostNumber, numberOrDefault, optionalTimeoutMs } from '../common/host-n
 /** Options of the rate limit stores. */
 export interface RateLimitOptions {
   /**
-   * A prefix for all keys. Limiters with the same prefix share their counts. By default, the prefix is the length
-   * of the limiter's window, or a NestJS throttler's name. Set it to separate two limiters with equal windows.
+   * A prefix for all keys. Limiters with the same prefix share their counts. By default, the prefix is the limiter's
+   * window and limit, or a NestJS throttler's name. Set it to separate two equal limiters, or to keep the counts
+   * when a limit changes.
    */
   prefix?: string | undefined
   /**
@@ -21,6 +22,8 @@ export interface RateLimitOptions {
    * Maximum number of keys in this process, across all limiters. Default 100,000.
    *
    * Beyond it, keys of the largest limiter are evicted, starting with those within their limit.
+   *
+   * If the limit is a function, any key with two hits counts as over its limit.
    */
   keysMax?: number | undefined
 }
@@ -29,10 +32,11 @@ export interface RateLimitOptions {
 export const DEFAULT_WINDOW_MS = 60_000
 
 /**
- * The prefix of a limiter that has none. Limiters with different windows cannot share a count, because the shorter
- * window would reset it. The limit is not part of the prefix, or changing it would free the blocked clients.
+ * The prefix of a limiter that has none. Limiters with different windows or limits are different limiters, and a hit
+ * on one must not count for the other. `limit` is undefined if a function computes it.
  */
-export const defaultPrefixOf = (windowMs: number): string => `${windowMs}:`
+export const defaultPrefixOf = (windowMs: number | undefined, limit: number | undefined): string =>
+  `${windowMs ?? ''}${limit === undefined ? '' : `/${limit}`}:`
 
 /** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an unknown or invalid option. */
 export function checkOptions(options: RateLimitOptions): {
@@ -65,3 +69,7 @@ export function limitOf(value: unknown, name: string): number {
   if (Number.isNaN(limit)) throw wrong(name, 'a number, or Infinity for no limit', value)
   return Math.min(Math.max(0, limit), Number.MAX_SAFE_INTEGER)
 }
+
+/** Like {@link limitOf}, but undefined for a limit that is missing or that a function computes for each request. */
+export const fixedLimitOf = (value: unknown, name: string): number | undefined =>
+  typeof value === 'function' || value === undefined ? undefined : limitOf(value, name)

@@ -4,6 +4,7 @@ import { codeOf } from '../../common/errors.js'
 import { nameOf } from '../../common/hashed-names.js'
 import { performance } from '../../common/timers.js'
 import { broadcastParts, isPart, isTooLarge, type Part } from '../common/parts.js'
+import { encodingOnce } from '../common/values.js'
 import type { Hub } from './hub.js'
 import { encodeMessage, MessageReader } from './large-messages.js'
 import { RoomTopics } from './rooms.js'
@@ -91,13 +92,17 @@ export class Channel {
     if (message.type === MessageType.SOCKETS_JOIN) rooms.startJoinGrace(message.data.rooms, hub.roundTrips)
     const topics = this.#roomTopicsOf(message, hub, rooms) ?? [this.#topic]
     const sent = topics.length > 1 ? { ...message, copy: ++this.#lastCopyId } : message
+    encodingOnce(sent, () => this.#broadcast(hub, topics, sent))
+  }
+
+  #broadcast(hub: Hub, topics: string[], message: AdapterMessage): void {
     try {
-      for (const topic of topics) hub.space.broadcast(topic, sent)
+      for (const topic of topics) hub.space.broadcast(topic, message)
     } catch (error) {
       if (!isTooLarge(error)) throw error
       // A copy for each room could overflow the send queue.
       const topic = topics.length === 1 ? (topics[0] as string) : this.#topic
-      broadcastParts(hub.space, topic, message.uid, encodeMessage(sent), error)
+      broadcastParts(hub.space, topic, message.uid, encodeMessage(message), error)
     }
   }
 

@@ -34,6 +34,9 @@ export interface AdapterOptions {
    * Default 5,000.
    *
    * `io.timeout(ms).fetchSockets()` overrides it.
+   *
+   * `io.close()` waits as long for the requests of `disconnect` handlers, and for the handover of dynamic
+   * namespaces. Raise it if a server has thousands of those.
    */
   requestsTimeout?: number | undefined
   /**

@@ -2,6 +2,7 @@
 import { argument, integer, object, text } from '../../common/check.js'
 import { encode } from '../../common/codec.js'
 import { callAddon, codeOf, HearsayError, messageOf } from '../../common/errors.js'
+import { withReason } from '../../common/reasons.js'
 import { TTL_MAX_MS } from '../../common/ttl.js'
 import { hostOf, type StateHost } from '../../state/state.js'
 import type { RouteCall } from './call.js'
@@ -24,9 +25,10 @@ export function withEntryIndexInErrors<T>(index: number, step: () => T): T {
   try {
     return step()
   } catch (error) {
-    const message = `entries[${index}]: ${messageOf(error)}`
-    if (error instanceof HearsayError) throw new HearsayError(error.code, message)
-    throw error instanceof HttpError ? new HttpError(error.status, message) : error
+    const reason = { is: 'rejected-entry', index, cause: messageOf(error) } as const
+    const message = `entries[${index}]: ${reason.cause}`
+    if (error instanceof HearsayError) throw withReason(new HearsayError(error.code, message), reason)
+    throw error instanceof HttpError ? withReason(new HttpError(error.status, message), reason) : error
   }
 }
 

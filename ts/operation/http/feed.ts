@@ -6,7 +6,12 @@ import { internalsOf, limitReporterOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
 import { styleOf } from '../../options/gossip.js'
 import type { OperatedCluster } from '../operated.js'
-import { queryNativeThreads, queryResponsiveMembers, type SilentMember } from '../operator/query.js'
+import {
+  queryNativeThreads,
+  queryResponsiveMembers,
+  type SilentMember,
+  toSilentMember,
+} from '../operator/query.js'
 import { REPORTED_LOCKS_MAX } from '../operator/report.js'
 import { rankedHealth } from './health.js'
 import { describeMembers } from './members.js'
@@ -149,15 +154,16 @@ export class EventFeed {
     for (const { name, phi: value } of shown) {
       if (value !== null && name !== cluster.self.name) phi.set(name, value)
     }
-    const { traffic, store, rumors, caches } = cluster.metrics()
+    const { socket, store, rumors, caches } = cluster.metrics()
     const sample = {
       at: epochMs(),
       phi: Object.fromEntries(phi),
       root: cluster.root(),
       health,
       replaced: shown.filter(({ replaced }) => replaced).map(({ id }) => id),
-      bytesSent: traffic.bytesSent + traffic.frameBytesSent,
-      bytesReceived: traffic.bytesReceived + traffic.frameBytesReceived,
+      // The counters of `traffic` omit the streams of messages.
+      bytesSent: socket.datagramBytesSent + socket.frameBytesSent,
+      bytesReceived: socket.datagramBytesReceived + socket.frameBytesReceived,
       keys: store.keys,
       rumors: rumors.hot ?? 0,
       caches,
@@ -198,7 +204,7 @@ export class EventFeed {
         { ask: 'report' },
         REPORT_INTERVAL_MS,
       )) {
-        if ('problem' in answer) silent.push({ name: answer.from, problem: answer.problem })
+        if ('problem' in answer) silent.push(toSilentMember(answer))
         this.#sendToClients('report', { at, ...answer }, ({ samples }) => samples)
       }
       const found = await queryNativeThreads(this.#cluster, silent, REPORTED_LOCKS_MAX)

@@ -5,7 +5,15 @@ import { valueBytesMaxOf } from '../value-limit.js'
 import { Access, type AccessOptions, type Credential, isMutatingRequest } from './access.js'
 import { AuditLog } from './audit.js'
 import { EventFeed } from './feed.js'
-import { HttpError, type JsonBody, type MountedRequest, readJson, sendError, sendJson } from './reply.js'
+import {
+  HttpError,
+  type JsonBody,
+  type MountedRequest,
+  readJson,
+  sendError,
+  sendJson,
+  unknownPathError,
+} from './reply.js'
 import { routes, stateRoutes } from './routes.js'
 import { exposedState } from './state.js'
 import { rejectInexactNumbers, rejectLargeNumbers, rejectUnknownNames } from './values.js'
@@ -137,7 +145,7 @@ export class HttpHandler {
       this.#runRoute(request, response, path, target.query).catch((error) => sendError(response, error))
     } else if (next !== undefined) next()
     else if (target === undefined) sendError(response, new HttpError(400, 'the path is malformed'))
-    else sendError(response, new HttpError(404, 'no such path'))
+    else sendError(response, unknownPathError())
   }
 
   #checkQueryParameters(request: IncomingMessage, query: URLSearchParams, known: readonly string[]): void {
@@ -171,7 +179,7 @@ export class HttpHandler {
     )
     const longest = Math.max(0, ...matching.map(({ at }) => at.length))
     const candidates = matching.filter(({ at }) => at.length === longest)
-    if (candidates.length === 0) throw new HttpError(404, 'no such path')
+    if (candidates.length === 0) throw unknownPathError()
     const method = request.method === 'HEAD' ? 'GET' : request.method
     const route = candidates.find((candidate) => candidate.method === method)
     if (route === undefined) {

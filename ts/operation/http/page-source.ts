@@ -7,6 +7,6 @@ const read = (name: string): string => readFileSync(new URL(name, import.meta.ur
 /** Returns the HTML of the live web page, with its scripts inline. */
 export const pageSource = (): string =>
   read('page.html').replace(
-    /<script src="([\w-]+\.js)">/,
+    /<script src="([\w-]+\.js)">/g,
     (_, name: string) => `<script>${read(name).replace(/^export /m, '')}`,
   )

@@ -1,6 +1,7 @@
 import { isAscii } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { codeOf, messageOf } from '../../common/errors.js'
+import { type HttpReason, reasonOf, withReason } from '../../common/reasons.js'
 import { clearInterval, queueMicrotask, setInterval, setTimeout } from '../../common/timers.js'
 import { bodyBytesMax, bodyTooLargeError, hasTooManyElements } from './body-limit.js'
 
@@ -43,6 +44,10 @@ export class HttpError extends Error {
   }
 }
 
+/** The error for a path that the API does not have. */
+export const unknownPathError = (): HttpError =>
+  withReason(new HttpError(404, 'no such path'), { is: 'unknown-path' })
+
 /** Sends a text response. */
 export function sendText(
   response: ServerResponse,
@@ -79,14 +84,23 @@ export function describeError(error: unknown): { status: number; code: string; m
   return { status: STATUS_BY_ERROR_CODE[code] ?? 500, code, message }
 }
 
-/** Sends an error as `{ error: { code, message } }`, with the matching HTTP status. */
+function httpReasonOf(error: unknown): HttpReason | undefined {
+  const reason = reasonOf(error)
+  return reason?.is === 'unknown-path' || reason?.is === 'rejected-entry' ? reason : undefined
+}
+
+/**
+ * Sends an error as `{ error: { code, message } }`, with the matching HTTP status. Some errors also have a
+ * `reason`, which is only for the command line.
+ */
 export function sendError(response: ServerResponse, error: unknown): void {
   if (response.headersSent) {
     response.destroy()
     return
   }
   const { status, code, message } = describeError(error)
-  sendJson(response, status, { error: { code, message } }, error instanceof HttpError ? error.headers : {})
+  const body = { error: { code, message, reason: httpReasonOf(error) } }
+  sendJson(response, status, body, error instanceof HttpError ? error.headers : {})
 }
 
 /** A request whose body may already have been read by the application's parser, such as `express.json()`. */

@@ -91,6 +91,7 @@ function parseAuthValue(bytes: Uint8Array | undefined): unknown {
 /**
  * Skips an API key of better-auth that has a deletion marker at `!HASH`. Merges a user's list of sessions or
  * API keys with the current list, because the user could not revoke newer ones that the list omits.
+ * better-auth can still reject a restored session, if it has since revoked all sessions of that user.
  */
 function planAuthValue(current: CurrentValues, saved: StoredValue): RestorePlan | undefined {
   const { key } = saved

@@ -1,4 +1,7 @@
 // `POST /v1/restore`, which writes the entries of a backup to any namespace.
+//
+// Each entry becomes an ordinary write: a default loses its low rank, and a short-lived key can leave a tombstone for
+// a day. Only this member's limits are checked in advance, although the state must fit into every member.
 import { writeIgnoringQuotas } from '../../addon/natives.js'
 import { argument, boolean, checkKey, integer, object, only, string } from '../../common/check.js'
 import { COUNTERS_NAMESPACE_PREFIX, isPeriod, isSum } from '../../common/counter-layout.js'

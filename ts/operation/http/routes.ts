@@ -11,13 +11,16 @@ import { isOperatorTopic } from '../../messages/topic.js'
 import { keys } from '../../options/check.js'
 import { PROMETHEUS_CONTENT_TYPE } from '../metrics/text.js'
 import type { OperatedCluster } from '../operated.js'
+import { listJobs } from '../operator/jobs.js'
 import { isKeyId, keyId } from '../operator/key-id.js'
 import { queryLocks } from '../operator/query.js'
+import { listRosters } from '../operator/rosters.js'
 import { changeKeys, listKeys } from '../operator/rotation.js'
 import { backup } from './backup.js'
 import { importKeys } from './batch.js'
 import type { RouteCall } from './call.js'
 import { rankedHealth } from './health.js'
+import { getJob } from './jobs.js'
 import { describeMembers } from './members.js'
 import { describeMemory } from './memory.js'
 import { sendPage } from './page.js'
@@ -265,7 +268,8 @@ async function leave({ cluster, response }: RouteCall): Promise<void> {
   const { name } = cluster.self
   // Respond first, because leaving closes the HTTP server.
   response.writeHead(202, { 'content-type': 'application/json; charset=utf-8', connection: 'close' })
-  response.end(`${JSON.stringify({ name, leaving: true })}\n`, () => void cluster.leave())
+  // The member logs the loss for which `leave` rejects.
+  response.end(`${JSON.stringify({ name, leaving: true })}\n`, () => void cluster.leave().catch(() => {}))
 }
 
 /** The body fields that carry a value. */
@@ -338,6 +342,9 @@ export const routes: readonly Route[] = [
   },
   { method: 'GET', at: '/v1/ring', query: RING_PARAMETERS, answer: getRingShares },
   { method: 'GET', at: '/v1/ring/', query: ['owners', ...RING_PARAMETERS], answer: getRingOwners },
+  { method: 'GET', at: '/v1/jobs', answer: ({ cluster }) => ({ jobs: listJobs(cluster) }) },
+  { method: 'GET', at: '/v1/jobs/', query: ['namespace', 'timeoutMs'], answer: getJob },
+  { method: 'GET', at: '/v1/rosters', answer: ({ cluster }) => ({ rosters: listRosters(cluster) }) },
   { method: 'GET', at: '/v1/rosters/', query: ['key', 'owners'], answer: getRoster },
   {
     method: 'POST',

@@ -1,10 +1,12 @@
 import { codeOf } from '../../common/errors.js'
 import { countMalformed } from '../../common/malformed.js'
+import { reasonOf, withReason } from '../../common/reasons.js'
 import { performance } from '../../common/timers.js'
 import type { HeldLock } from '../../coordination/lock.js'
 import { responsivenessOf } from '../../internals.js'
 import { INSPECT_TOPIC, OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { OperatedCluster } from '../operated.js'
+import { unreplacedDeadMembers } from './dead-members.js'
 import { type AwaitedLock, type HeldLocks, LISTED_LOCKS_MAX, requestLocksNatively } from './locks.js'
 import { type Answers, isAnswer, isInspection, type OperatorRequest } from './shapes.js'
 
@@ -14,11 +16,24 @@ export type OperatorAnswer<T> = { readonly from: string } & (
   | { readonly problem: string }
 )
 
-/** Reported for a member that was not queried, because it had no responder for operator requests. */
-const PROBLEM_NO_RESPONDER = 'does not answer operators: it may be starting or stopping'
 const PROBLEM_NOT_QUERIED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
-const PROBLEM_BLOCKED = 'does not answer: its event loop is blocked'
-const PROBLEM_MALFORMED_ANSWER = 'sent an answer that this version does not understand'
+
+/** These omit the member's name, because the command line and the live web page show it in front. */
+const PROBLEMS = {
+  'no-responder': 'does not answer operators: it may be starting or stopping',
+  'no-answer-in-time': 'does not answer: its event loop is blocked',
+  'malformed-answer': 'sent an answer that this version does not understand',
+  'member-gone': 'left or died before it answered',
+} as const
+
+/** Stands in for the answer of a member that has none. */
+interface MissingAnswer {
+  readonly from: string
+  readonly problem: string
+}
+
+const missingAnswer = (from: string, is: keyof typeof PROBLEMS): MissingAnswer =>
+  withReason({ from, problem: PROBLEMS[is] }, { is })
 
 /**
  * Sends an operator request to every live member, including this one. Yields the answers as they arrive, and
@@ -39,17 +54,16 @@ export async function* queryAllMembers<R extends OperatorRequest>(
       if (isAnswer<R['ask']>(request.ask, value)) yield { from, value, afterMs: performance.now() - began }
       else {
         countMalformed(cluster)
-        yield { from, problem: PROBLEM_MALFORMED_ANSWER }
+        yield missingAnswer(from, 'malformed-answer')
       }
       continue
     }
     if (codeOf(error) === 'ERR_HEARSAY_CODEC') countMalformed(cluster)
-    // Strip the member's name from the message, because the command line and the live web page already show
-    // it in front.
-    const { message } = error
-    yield { from, problem: message.startsWith(`${from} `) ? message.slice(from.length + 1) : message }
+    const reason = reasonOf(error)
+    if (reason?.is === 'member-gone') yield missingAnswer(from, reason.is)
+    else yield withReason({ from, problem: error.message }, reason)
   }
-  for (const from of missing) yield { from, problem: PROBLEM_NO_RESPONDER }
+  for (const from of missing) yield missingAnswer(from, 'no-responder')
 }
 
 /** A lock with the name of the member that holds it. */
@@ -57,20 +71,15 @@ export interface ClusterLock extends HeldLock {
   readonly holder: string
 }
 
-/**
- * The names of dead members that no other member has replaced. They may be running on the other side of a
- * partition.
- */
-export function unreplacedDeadMembers(cluster: OperatedCluster): string[] {
-  const lost = cluster.health().problems.filter(({ code }) => code === 'member-dead')
-  return lost.flatMap(({ member }) => member ?? []).sort()
-}
-
 /** A member whose answer is missing, and why. */
 export interface SilentMember {
   readonly name: string
   readonly problem: string
 }
+
+/** Converts a missing answer, and keeps its reason for {@link queryNativeThreads}. */
+export const toSilentMember = (answer: MissingAnswer): SilentMember =>
+  withReason({ name: answer.from, problem: answer.problem }, reasonOf(answer))
 
 interface CollectOptions {
   /** The members to wait for. Default: all. */
@@ -89,10 +98,12 @@ export async function* queryResponsiveMembers<R extends OperatorRequest>(
   for await (const answer of queryAllMembers(cluster, request, timeoutMs, signal)) {
     missing.delete(answer.from)
     const blocked = responsivenessOf(cluster).reports()
-    yield 'problem' in answer && blocked.has(answer.from) ? { ...answer, problem: PROBLEM_BLOCKED } : answer
+    yield 'problem' in answer && blocked.has(answer.from)
+      ? missingAnswer(answer.from, 'no-answer-in-time')
+      : answer
     if (missing.size <= blocked.size && [...missing].every((name) => blocked.has(name))) break
   }
-  for (const from of missing) yield { from, problem: PROBLEM_BLOCKED }
+  for (const from of missing) yield missingAnswer(from, 'no-answer-in-time')
 }
 
 /** Collects the results of {@link queryResponsiveMembers}. The answers are by member name. */
@@ -106,7 +117,7 @@ export async function collectAnswers<R extends OperatorRequest>(
   const silent: SilentMember[] = []
   for await (const answer of queryResponsiveMembers(cluster, request, timeoutMs, options)) {
     if ('value' in answer) answers.set(answer.from, answer.value)
-    else silent.push({ name: answer.from, problem: answer.problem })
+    else silent.push(toSilentMember(answer))
   }
   return { answers, silent }
 }
@@ -122,14 +133,13 @@ export async function queryNativeThreads(
   max: number,
 ): Promise<Record<'blocked' | 'failed', Map<string, HeldLocks>>> {
   const found = { blocked: new Map<string, HeldLocks>(), failed: new Map<string, HeldLocks>() }
-  const asked = silent.filter(
-    ({ problem }) => ![PROBLEM_NO_RESPONDER, PROBLEM_MALFORMED_ANSWER].includes(problem),
-  )
   await Promise.all(
-    asked.map(async ({ name, problem }) => {
-      const locks = await requestLocksNatively(cluster, name, max)
-      const isBlocked = problem === PROBLEM_BLOCKED || problem.startsWith(`no answer from ${name} `)
-      if (locks !== undefined) found[isBlocked ? 'blocked' : 'failed'].set(name, locks)
+    silent.map(async (member) => {
+      const reason = reasonOf(member)?.is
+      if (reason === 'no-responder' || reason === 'malformed-answer') return
+      const locks = await requestLocksNatively(cluster, member.name, max)
+      if (locks !== undefined)
+        found[reason === 'no-answer-in-time' ? 'blocked' : 'failed'].set(member.name, locks)
     }),
   )
   return found

@@ -1,5 +1,6 @@
 import { version } from '../../common/version.js'
 import type { OperatedCluster } from '../operated.js'
+import { unreplacedDeadMembers } from './dead-members.js'
 import { type HeldLocks, heldLocks } from './locks.js'
 
 /**
@@ -25,6 +26,8 @@ export interface Report {
   readonly sees?: string[]
   readonly suspects: string[]
   readonly dead: string[]
+  /** The members for which it has the problem `member-dead`. A member that started later does not know them. */
+  readonly missing?: string[]
   readonly locks: HeldLocks
 }
 
@@ -42,6 +45,7 @@ export function report(cluster: OperatedCluster): Report {
     ...(alive.length <= LISTED_ALIVE_MEMBERS_MAX ? { sees: alive } : {}),
     suspects: named('suspect').slice(0, LISTED_UNRESPONSIVE_MEMBERS_MAX),
     dead: named('dead').slice(0, LISTED_UNRESPONSIVE_MEMBERS_MAX),
+    missing: unreplacedDeadMembers(cluster).slice(0, LISTED_UNRESPONSIVE_MEMBERS_MAX),
     locks: heldLocks(cluster, REPORTED_LOCKS_MAX),
   }
 }

@@ -11,6 +11,7 @@ import { heldLocks, LISTED_LOCKS_MAX } from './locks.js'
 import { report } from './report.js'
 import { type Answers, isRequest } from './shapes.js'
 import { countSentMessages, listensTo } from './topics.js'
+import { listUnassignedKeys } from './unassigned-keys.js'
 
 /**
  * Answers another member's operator request. An unsupported request is
@@ -32,6 +33,8 @@ export function answer(
       return heldLocks(cluster, LISTED_LOCKS_MAX)
     case 'slow':
       return listSlowCalls(cluster)
+    case 'job':
+      return listUnassignedKeys(cluster, request)
     case 'topics':
       return countSentMessages(cluster, from, request)
     case 'listens':

@@ -17,6 +17,7 @@ import { isKeyId } from './key-id.js'
 import type { AwaitedLock, HeldLocks } from './locks.js'
 import type { Report } from './report.js'
 import type { MeasureRequest, TopicCount, TopicCounts, TopicName } from './topics.js'
+import type { UnassignedKeys } from './unassigned-keys.js'
 
 /** A query that a member sends to all others on behalf of the command line or the live page. */
 export type OperatorRequest =
@@ -29,6 +30,7 @@ export type OperatorRequest =
 /** The operator requests that are sent on `INSPECT_TOPIC`. */
 export type InspectRequest =
   | { ask: 'slow' }
+  | { ask: 'job'; name: string; namespace: string }
   | MeasureRequest
   | { ask: 'listens'; topics: TopicName[] }
   | FollowRequest
@@ -49,6 +51,7 @@ export interface Answers {
   flush: { onDisk: boolean }
   keys: KeysAnswer
   slow: SlowCall[]
+  job: UnassignedKeys
   topics: TopicCounts
   /** For each topic of the request, whether the member has a subscriber or a responder. */
   listens: boolean[]
@@ -112,6 +115,7 @@ const isFollowedMessage = recordOf<FollowedMessage>({
 
 const INSPECT_VALIDATORS: Readonly<Record<InspectRequest['ask'], Shape<object>>> = {
   slow: recordOf({}),
+  job: recordOf({ name: isString, namespace: isString }),
   topics: recordOf({ id: isString, durationMs: isCount, exposed: isNameList }),
   listens: recordOf({ topics: listOf(recordOf<TopicName>(TOPIC_NAME)) }),
   follow: recordOf<FollowRequest>({
@@ -137,12 +141,14 @@ const ANSWER_VALIDATORS: { readonly [K in keyof Answers]: Shape<Answers[K]> } = 
     sees: optional(isNameList),
     suspects: isNameList,
     dead: isNameList,
+    missing: optional(isNameList),
     locks: isHeldLocks,
   }),
   locks: isHeldLocks,
   flush: recordOf<Answers['flush']>({ onDisk: isBoolean }),
   keys: recordOf<KeysAnswer>({ keys: listOf(isKeyId), unsaved: optional(isString) }),
   slow: listOf(isSlowCall),
+  job: recordOf<UnassignedKeys>({ listed: isNameList, stopping: isNameList }),
   topics: recordOf<TopicCounts>({
     topics: listOf(isTopicCount),
     messages: isCount,

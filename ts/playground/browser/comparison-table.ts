@@ -1,4 +1,4 @@
-import { canChooseFlush, hasRounds, type Style, type StyleResult } from '../model.js'
+import { canChooseFlush, hasRounds, type Spread, type Style, type StyleResult } from '../model.js'
 import { type Child, html, note, table } from './dom.js'
 import { duration, exactBytes, STYLE_LABELS } from './format.js'
 
@@ -46,7 +46,8 @@ function swatch({ settings }: StyleResult, detail: string): Child {
   )
 }
 
-export function drawComparison(results: readonly StyleResult[]): Child[] {
+/** `latest` is the write that the panel shows above the tables. */
+export function drawComparison(results: readonly StyleResult[], latest: Spread | null): Child[] {
   const rounds = results.map((result) => [
     swatch(result, `n = ${result.members}`),
     measured(result),
@@ -55,14 +56,15 @@ export function drawComparison(results: readonly StyleResult[]): Child[] {
   const costs = results.map((result) => {
     const { valueBytes, copies, bytes, bytesUntilAll, isFinished } = result
     const bound = isFinished ? '' : '≥ '
-    const name = swatch(result, `${exactBytes(valueBytes)} value`)
+    const isEarlier = result.settings.style === latest?.settings.style && result.lastId !== latest.id
+    const name = swatch(result, `${exactBytes(valueBytes)} value${isEarlier ? ', an earlier write' : ''}`)
     return [name, bound + copies, exactBytes(bytesUntilAll), bound + exactBytes(bytes - bytesUntilAll)]
   })
   return [
     table('numbers comparison', ['Style', 'Rounds', 'Published'], rounds),
     table('numbers comparison costs', ['Last write', 'Copies', 'Until all have it', 'Afterwards'], costs),
     note(
-      'A write counts once all members have it, and ≥ means that its gossip had not stopped yet. By chance, push and pull can be about five rounds off, and push-pull two, so write again for a mean. The formulas omit a constant of up to about one round. With a tiny value, polls cost more than redundant copies. The buttons above also set the fanout, the delay and the time until a repair.',
+      'A write counts once all members have it, unless a fault or other gossip has disturbed it. ≥ means that its gossip had not stopped yet. By chance, push and pull can be about five rounds off, and push-pull two, so write again for a mean. The formulas omit a constant of up to about one round. With a tiny value, polls cost more than redundant copies. The buttons above also set the fanout, the delay and the time until a repair.',
     ),
   ]
 }

@@ -3,6 +3,7 @@ import type { Action, MemberAction, View } from '../model.js'
 import { send } from './api.js'
 import { byId, ignoreSecondClick, onPress, setEnabled, setText } from './dom.js'
 import { count } from './format.js'
+import { setSlow } from './player-bar.js'
 
 let [member, isSilenced, isSplit] = ['', false, false]
 
@@ -19,6 +20,8 @@ export function connectControls(): void {
   for (const id of ['write', 'delete', 'silence', 'kill', 'leave', 'restart', 'split', 'fill', 'reset'])
     ignoreSecondClick(id)
   for (const type of ['add', 'reset', 'fill'] as const) onPress(type, () => send({ type }))
+  // A story may have turned it off.
+  onPress('reset', () => setSlow(true))
   for (const type of ['kill', 'leave', 'restart'] satisfies MemberAction[])
     onPress(type, () => send({ type, member }))
   onPress('silence', () => send({ type: isSilenced ? 'resume' : 'silence', member }))

@@ -112,7 +112,7 @@ export function drawGossip({ latest, byStyle }: View['gossip']): void {
     byId('spread'),
     ...(latest === null ? [invitation] : describe(latest)),
     drawCurves(current === undefined ? others : [...others, current], current, isComparing ? 138 : 240),
-    ...(isComparing ? drawComparison(byStyle) : []),
+    ...(isComparing ? drawComparison(byStyle, latest) : []),
     ...(latest === null ? [] : drawPackets(latest)),
   )
 }

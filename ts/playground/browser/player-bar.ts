@@ -6,6 +6,10 @@ const slider = (): HTMLInputElement => byId('position')
 
 export const isSlow = (): boolean => byId<HTMLInputElement>('slow').checked
 
+export function setSlow(isSlow: boolean): void {
+  byId<HTMLInputElement>('slow').checked = isSlow
+}
+
 /** `active` returns the player of the recording that is shown. */
 export function connectPlayerBar(active: () => Player): void {
   onPress('step-back', () => active().seek(active().position - 1))

@@ -1,6 +1,7 @@
 import type { View } from '../model.js'
 import { send } from './api.js'
 import { byId, fill, html, setAttributes, setText } from './dom.js'
+import { setSlow } from './player-bar.js'
 import { openPanel } from './tabs.js'
 
 const INTRODUCTION =
@@ -24,7 +25,7 @@ export function drawStories({ all, current }: View['stories']): void {
   setText(byId('story-step'), current === null ? '' : (current.step ?? 'Finished. You can take over.'))
   byId('story-step').classList.toggle('is-playing', typeof current?.step === 'string')
   if (current !== null && current.cue !== lastCue) {
-    byId<HTMLInputElement>('slow').checked = current.isSlow
+    setSlow(current.isSlow)
     openPanel(current.panel)
     // On a phone, the trees are below the fold.
     if (current.panel === 'merkle') byId('trees').scrollIntoView({ block: 'nearest' })

@@ -8,6 +8,11 @@
 //   --package FILE         tests this tarball; otherwise it needs `npm run setup` first
 //   --directory DIRECTORY  keeps the installed packages and the servers' logs
 // It needs haproxy, Redis 7 and PostgreSQL, and downloads the example's dependencies from npm.
+//
+// A request has failed after an error or 10 s, and is slow after 500 ms. In the busy room, 12 users get ten messages a
+// second; in the quiet rooms, one a minute and one whenever their connection closes. Presence is wrong if a user flickers,
+// an arrival is missed for 3 s or a departure for 8 s. A cut job has started but not finished. A lost host gets SIGSTOP and
+// never resumes; with Redis, so do the primary and one sentinel. The sentinels fail over after 5 s, about as hearsay does.
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync } from 'node:fs'

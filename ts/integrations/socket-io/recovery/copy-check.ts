@@ -1,3 +1,17 @@
+// A client that receives no packet keeps its offset, even if it moves and joins rooms. An old version of its
+// session would then still match. Before a server uses a version, it therefore *checks* that no other server
+// has restored it: with the server that requested the version, or with all servers after a handover. A check
+// also cancels an earlier attempt to restore that version, which the client must have abandoned.
+//
+// A version is *touched* on each server that has answered a check for it, and stays so when it is forwarded.
+// When a server fails, the others drop the touched versions, because it may have restored them unnoticed.
+//
+// A check can skip a silent server if the version is untouched, or if that server cannot have a copy. The
+// restore then replays at least one packet, if necessary a `hearsay:offset` event. The client's new offset no
+// longer matches the skipped server's copy, so no majority is needed. Only an event can mark a client in this
+// way: a client sends back just its session ID and its offset, and a new session ID would make `recovered`
+// false.
+
 import { performance } from '../../../common/timers.js'
 import { ClosedServer } from './handover.js'
 import type { Peers } from './peers.js'

@@ -41,7 +41,7 @@ export const STALE_TOPIC = 'stale'
 export const COPY_TOPIC = 'copy'
 /** Topic for handovers and copies of packets. */
 export const RECOVERY_TOPIC = 'recovery'
-/** Topic for the copy of a packet that needs parts. An older server does not respond to it. */
+/** Topic for the copy of a packet that needs parts. */
 export const PARTS_TOPIC = 'recovery parts'
 /** Maximum number of sessions whose last restore is remembered; the oldest are forgotten first. */
 const RESTORERS_MAX = 100_000

@@ -1,3 +1,8 @@
+// If a client's offset is in its trail, the client lacks exactly the later entries and what was sent after
+// its disconnect. If it has lost more packets, its rooms show which ones it was sent. They do not show its
+// replay, or the packets before its last room change, so the trail keeps those separately. Recovery fails if
+// the client has lost more than the trail keeps.
+
 import { performance } from '../../../common/timers.js'
 import type { DeliveryOrder, LogEntry, PacketLog } from './packet-log.js'
 import {

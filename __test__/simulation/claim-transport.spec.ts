@@ -1,0 +1,47 @@
+// The choice between the stream and datagrams for requests about claims, in virtual time.
+import '../support/virtual-time.js'
+import test from 'ava'
+import { NO_DELAY } from '../../ts/common/round-trips.js'
+import { isAnything } from '../../ts/common/shapes.js'
+import type { WaitOptions } from '../../ts/common/wait.js'
+import { ClaimRoutes, type RoutesHost } from '../../ts/coordination/claim-routes.js'
+import { isConnectionless } from '../../ts/messages/connectionless.js'
+import { Loop } from '../support/virtual-time.js'
+
+type Way = 'stream' | 'datagram'
+
+/** Sends one request a second to each member. Returns how often each got one on the stream. */
+async function countStreamRequests(
+  seconds: number,
+  latencyMs: (member: string, way: Way, second: number) => number,
+): Promise<Record<string, number>> {
+  const loop = new Loop(1)
+  const counts: Record<string, number> = { faulty: 0, healthy: 0 }
+  const request = (member: string, _topic: string, _payload: unknown, _shape: unknown, wait: WaitOptions) => {
+    const way = isConnectionless(wait) ? 'datagram' : 'stream'
+    if (way === 'stream') counts[member] = (counts[member] ?? 0) + 1
+    return new Promise((resolve) => loop.at(latencyMs(member, way, loop.time / 1_000), () => resolve('yes')))
+  }
+  const inbound = { request } as unknown as RoutesHost['inbound']
+  const routes = new ClaimRoutes({ inbound, roundTrips: NO_DELAY, probe: undefined, relays: () => [] })
+  for (let second = 0; second < seconds; second++) {
+    for (const member of Object.keys(counts))
+      void routes.request(member, {}, isAnything, { timeoutMs: 5_000 })
+    await loop.run(1_000)
+  }
+  return counts
+}
+
+test.serial('a member without TCP delays one request a minute', async (t) => {
+  const counts = await countStreamRequests(150, (member, way) =>
+    member === 'faulty' && way === 'stream' ? 501 : 1,
+  )
+  t.deepEqual(counts, { faulty: 3, healthy: 150 })
+})
+
+test.serial('a member that was only busy gets its requests on the stream again', async (t) => {
+  const counts = await countStreamRequests(150, (member, _, second) =>
+    member === 'faulty' && second < 1 ? 900 : 1,
+  )
+  t.deepEqual(counts, { faulty: 91, healthy: 150 })
+})

@@ -1,0 +1,50 @@
+import { BoundedMap } from '../common/bounded.js'
+import type { RoundTrips } from '../common/round-trips.js'
+import type { Shape } from '../common/shapes.js'
+import { performance } from '../common/timers.js'
+import type { WaitOptions } from '../common/wait.js'
+import { connectionless } from '../messages/connectionless.js'
+import type { Inbound } from '../messages/inbound.js'
+
+/** A request whose stream stalls is repeated as a datagram after 500 ms, so its answer takes longer than this. */
+const SLOW_ANSWER_MS = 400
+/** How long a member gets datagrams after a slow answer. */
+const DATAGRAM_PERIOD_MS = 60_000
+/** Maximum members whose slow answer is remembered. */
+const SLOW_MEMBERS_MAX = 1_024
+
+/**
+ * Sends requests about claims to a peer, and prefers datagrams for one that has answered slowly. A claim makes
+ * five requests in a row, so one member without TCP would otherwise delay every claim by seconds.
+ *
+ * A wrong guess is harmless: a request that gets no answer by datagram uses the stream after all.
+ */
+export class ClaimTransport {
+  readonly #inbound: Pick<Inbound, 'request'>
+  readonly #roundTrips: RoundTrips
+  readonly #datagramsUntil = new BoundedMap<string, number>(SLOW_MEMBERS_MAX)
+
+  constructor(inbound: Pick<Inbound, 'request'>, roundTrips: RoundTrips) {
+    this.#inbound = inbound
+    this.#roundTrips = roundTrips
+  }
+
+  /** Resolves and rejects as `Inbound.request` does. */
+  async request<T>(
+    member: string,
+    topic: string,
+    payload: unknown,
+    shape: Shape<T>,
+    wait: WaitOptions,
+  ): Promise<T> {
+    const sentAt = performance.now()
+    const prefersDatagrams = sentAt < (this.#datagramsUntil.get(member) ?? 0)
+    const options = prefersDatagrams ? connectionless(wait) : wait
+    const answer = await this.#inbound.request(member, topic, payload, shape, options)
+    const tookMs = performance.now() - sentAt
+    // The first comparison saves a call of the addon for each fast answer.
+    if (tookMs > SLOW_ANSWER_MS && tookMs > this.#roundTrips.delayMs(SLOW_ANSWER_MS, { member }))
+      this.#datagramsUntil.set(member, sentAt + DATAGRAM_PERIOD_MS)
+    return answer
+  }
+}

@@ -1,0 +1,14 @@
+import { show } from '../../common/check.js'
+import { describeJob, type JobDetails } from '../operator/job-keys.js'
+import type { RouteCall } from './call.js'
+import { HttpError } from './reply.js'
+import { parseTimeout } from './values.js'
+
+/** Answers `/v1/jobs/NAME`. */
+export async function getJob({ cluster, query, rest: name }: RouteCall): Promise<JobDetails> {
+  const namespace = query.get('namespace') || undefined
+  const job = await describeJob(cluster, { name, namespace }, parseTimeout(query))
+  if (job !== undefined) return job
+  const where = namespace === undefined ? '' : ` in the namespace ${show(namespace)}`
+  throw new HttpError(404, `no live member works for the job ${show(name)}${where}`)
+}

@@ -1,0 +1,63 @@
+// Lists the keys of one job. The state names only the keys that have a leader, so the workers name the others.
+import { compareNaturally } from '../../common/natural-order.js'
+import type { JobCensus } from '../../coordination/lead-each/census.js'
+import type { OperatedCluster } from '../operated.js'
+import { findJob, type JobName, type JobSummary, summarizeJob } from './jobs.js'
+import { collectAnswers } from './query.js'
+
+/** A key of a job, and the member that leads it. */
+export interface JobKey {
+  readonly key: string
+  readonly worker: string | null
+  /** For a key without a worker: the member whose aborted function has not returned yet. */
+  readonly stoppingOn?: string
+}
+
+/** One job with its keys. */
+export interface JobDetails extends JobSummary {
+  /** In natural order. */
+  readonly list: readonly JobKey[]
+  /** The number of keys without a worker that `list` lacks, because no worker has named them. */
+  readonly unnamed: number
+}
+
+/** Queries all members for the keys without a leader, because a former worker can still hold one. */
+async function queryUnassignedKeys(
+  cluster: OperatedCluster,
+  { space, name, leaders }: JobCensus,
+  timeoutMs: number,
+): Promise<JobKey[]> {
+  const request = { ask: 'job', name, namespace: space } as const
+  const { answers } = await collectAnswers(cluster, request, timeoutMs)
+  const holders = new Map(
+    [...answers].flatMap(([member, { stopping }]) => stopping.map((key) => [key, member] as const)),
+  )
+  return [...new Set([...answers.values()].flatMap(({ listed }) => listed))]
+    .filter((key) => !leaders.has(key))
+    .map((key) => {
+      const stoppingOn = holders.get(key)
+      return { key, worker: null, ...(stoppingOn === undefined ? {} : { stoppingOn }) }
+    })
+}
+
+/** Describes a job with all its keys. Resolves with undefined if the job has no live worker. */
+export async function describeJob(
+  cluster: OperatedCluster,
+  name: JobName,
+  timeoutMs: number,
+): Promise<JobDetails | undefined> {
+  const job = findJob(cluster, name)
+  if (job === undefined) return undefined
+  const summary = summarizeJob(job)
+  const unassigned = summary.unassigned === 0 ? [] : await queryUnassignedKeys(cluster, job, timeoutMs)
+  const list = [...[...job.leaders].map(([key, worker]) => ({ key, worker })), ...unassigned]
+  // Without seats, the count is that of the longest list, and the lists of the workers can differ.
+  const keys = Math.max(summary.keys, list.length)
+  return {
+    ...summary,
+    keys,
+    unassigned: keys - job.leaders.size,
+    list: list.sort((a, b) => compareNaturally(a.key, b.key)),
+    unnamed: keys - list.length,
+  }
+}

@@ -1,0 +1,69 @@
+// A script and the first instance of a service look alike: neither reaches a seed, and both confirm their writes. They
+// differ when they leave. The script must fail, because its work is lost. The service only logs a warning.
+import { HearsayError } from '../common/errors.js'
+import { perProcess } from '../common/per-process.js'
+import type { Problem } from '../health/health.js'
+import { isClusterWorker } from '../options/workers.js'
+
+const TERMINATION_SIGNALS: readonly string[] = ['SIGTERM', 'SIGINT']
+
+const signals = perProcess('signal handlers', () => {
+  const state = {
+    members: 0,
+    /** Whether the process has had a handler. One that was added with `once` is gone by the time it runs. */
+    wereHandled: false,
+    onNewListener(event: string | symbol): void {
+      if (typeof event === 'string' && TERMINATION_SIGNALS.includes(event)) state.wereHandled = true
+    },
+  }
+  return state
+})
+
+/** @internal Watches for handlers of termination signals until a member has stopped. */
+export function watchSignalHandlersUntil(stopped: Promise<void>): void {
+  signals.wereHandled ||= TERMINATION_SIGNALS.some((signal) => process.listenerCount(signal) > 0)
+  if (signals.members++ === 0) process.on('newListener', signals.onNewListener)
+  void stopped.then(() => {
+    if (--signals.members === 0) process.off('newListener', signals.onNewListener)
+  })
+}
+
+/** Whether a test runner or a development server runs this process. Many of them do not set `NODE_ENV`. */
+function isTestOrDevelopment(): boolean {
+  const { NODE_ENV, NODE_TEST_CONTEXT, WATCH_REPORT_DEPENDENCIES, npm_lifecycle_event = '' } = process.env
+  if (NODE_ENV === 'test' || NODE_ENV === 'development') return true
+  // `node --test` and `node --watch` set these variables, and Mocha, Jasmine and Jest define these globals.
+  if (NODE_TEST_CONTEXT || WATCH_REPORT_DEPENDENCIES) return true
+  if ('describe' in globalThis && 'it' in globalThis) return true
+  return NODE_ENV !== 'production' && /^(test|dev|watch)\b/.test(npm_lifecycle_event)
+}
+
+/** A service handles signals, or is a worker of `node:cluster`, whose primary may handle them. */
+const isScript = (): boolean => !signals.wereHandled && !isClusterWorker() && !isTestOrDevelopment()
+
+/** The addon sets `waits` if this member is alone and is not one of its own seeds. */
+const waitsForSeed = ({ evidence }: Problem): boolean => evidence.waits !== undefined
+
+/** @internal Counts the writes that were confirmed while this member had reached none of its seeds. */
+export class StrandedWrites {
+  readonly #problems: () => readonly Problem[]
+  #count = 0
+
+  constructor(problems: () => readonly Problem[]) {
+    this.#problems = problems
+  }
+
+  /** Records a write that was confirmed without a cluster. */
+  record(): void {
+    if (this.#problems().some(waitsForSeed)) this.#count++
+  }
+
+  /** The error for a script that leaves now. Undefined if it has no such writes, or has reached a seed since. */
+  error(): HearsayError | undefined {
+    const cause = this.#count > 0 && isScript() ? this.#problems().find(waitsForSeed) : undefined
+    if (cause === undefined) return undefined
+    const writes = this.#count === 1 ? '1 confirmed write is' : `${this.#count} confirmed writes are`
+    const text = `the member has left without reaching a seed, so ${writes} lost: ${cause.message}. ${cause.remedy}`
+    return new HearsayError('ERR_HEARSAY_SEED', text)
+  }
+}
