@@ -37,16 +37,19 @@ const SERVERS = {
     program: 'etcd',
     variable: 'ETCD',
     install: 'apt-get install etcd-server, or micromamba create -p servers -c conda-forge etcd',
+    // `peers` and each of `group` are a port on loopback, or `ip:port`.
     args: (port, folder, peers, group = [peers]) => {
-      const url = (one) => `http://127.0.0.1:${one}`
+      const url = (one) => `http://${typeof one === 'number' ? `127.0.0.1:${one}` : one}`
       const [own, other] = [port, peers].map(url)
       const all = group.map((one) => `s${one}=${url(one)}`).join(',')
       const listen = `--listen-client-urls ${own} --advertise-client-urls ${own} --listen-peer-urls ${other}`
       const cluster = `--name s${peers} --initial-advertise-peer-urls ${other} --initial-cluster ${all}`
-      return ['--data-dir', folder, ...`--log-level error ${listen} ${cluster}`.split(' ')]
+      return ['--data-dir', folder, ...`--log-level error --pre-vote ${listen} ${cluster}`.split(' ')]
     },
   },
 }
+
+const MEMORY = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
 
 const programOf = ({ program, variable }) => process.env[variable] || program
 
@@ -93,8 +96,23 @@ export async function startEtcdCluster(count) {
   const ports = []
   for (let i = 0; i < count; i++) ports.push({ port: await freePort(), peers: await freePort() })
   const group = ports.map(({ peers }) => peers)
-  const parent = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
-  return Promise.all(ports.map((own) => launch('etcd', { ...own, group, parent })))
+  return Promise.all(ports.map((own) => launch('etcd', { ...own, group, parent: MEMORY })))
+}
+
+/**
+ * Starts this host's server of an etcd cluster with one server on each host. It is removed when the process exits.
+ *
+ * @param {string} ip this host
+ * @param {string[]} ips all hosts
+ */
+export async function startEtcdMember(ip, ips) {
+  const directory = mkdtempSync(join(MEMORY, 'hearsay-bench-etcd-'))
+  process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
+  const [peers, ...group] = [ip, ...ips].map((host) => `${host}:2380`)
+  const server = await launch('etcd', { port: 2379, peers, group, directory })
+  // The server answers only once it has a leader.
+  await fetch(`http://127.0.0.1:${server.port}/health`)
+  return server
 }
 
 async function launch(kind, { port, peers, group, directory, parent = tmpdir() }) {

@@ -1,20 +1,29 @@
 // `npm run bench -- apps`: runs the workloads of a web application in three processes, on hearsay and on Redis. It
 // prints one table for each workload alone, one for calls beside other load, and one for calls beside a faulty
 // process. Options, after `--`:
-//   --only lock,mixed  these workloads; `mixed` is the second table, and `faults` the third
+//   --only lock,mixed  these workloads; `mixed` is the second table, and `faults` the third. `faults` includes
+//                      `bad-host`, which needs root on Linux, iproute2 and nftables, and compares with etcd if it is installed
 //   --runs 3           the number of rounds, in each of which the systems take turns
 //   --builds old=DIR   further builds of hearsay; each directory has `dist`, `native` and `node_modules`
 //   --json FILE        writes all figures
 //   --docs             writes the tables into docs/performance/peers.md
+//
+// CPU time is per call, with 32 concurrent callers in each process or 48 HTTP clients in all. Latency is that of single
+// calls about 5 ms apart, and for broadcasts, emits and watchers lasts until delivery in another process. The mixed load
+// is 500 writes, 600 counter additions, 200 presence changes and 200 cache misses a second. Redis's clients are ioredis
+// with auto-pipelining, the sharded Socket.IO adapter, rate-limit-redis and connect-redis. They poll a contended lock
+// every millisecond, and their cache has no stampede protection.
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { obstacle } from '../../__test__/system/netns/lab.mjs'
 import { machine, ROOT } from '../../scripts/build/tools.mjs'
 import { prepare } from '../peers/build.mjs'
 import { median, quantile } from '../processes.mjs'
 import { between, number } from '../report.mjs'
 import { flag, inTurn, integer, setUp, someOf, text } from '../runner.mjs'
-import { serverVersion } from '../servers.mjs'
+import { missing, serverVersion } from '../servers.mjs'
+import { besideBadHost, NETWORK_FAULTS } from './bad-host.mjs'
 import { FAULTS } from './faults.mjs'
 import { workloads } from './workloads.mjs'
 
@@ -52,7 +61,7 @@ const HTTP_WARM_UP_ROUNDS = 5
 const LOAD_SETTLE_MS = 700
 
 const { options } = await setUp({
-  only: someOf([...ALONE, 'mixed', 'faults']),
+  only: someOf([...ALONE, 'mixed', 'faults', 'bad-host']),
   runs: integer,
   builds: text,
   json: text,
@@ -176,6 +185,30 @@ async function measureFaults() {
   return rows.flatMap(Object.values)
 }
 
+/** Measures locks and elections by system and network fault. Returns the cells of the table's rows. */
+async function measureBadHost() {
+  const [noNetwork, noEtcd] = [obstacle(), missing('etcd')]
+  if (noNetwork !== undefined) {
+    console.error(`Skipped the deaf and the slow host: ${noNetwork}`)
+    return []
+  }
+  if (noEtcd !== undefined) console.error(`Skipped etcd: ${noEtcd}`)
+  const etcd =
+    noEtcd === undefined ? [{ title: `etcd ${serverVersion('etcd')}`, system: 'etcd', root: ROOT }] : []
+  const rows = { lock: [], leader: [] }
+  for (const contestant of [...contestants.slice(0, -1), ...etcd]) {
+    const results = []
+    for (const fault of Object.keys(NETWORK_FAULTS)) results.push(await besideBadHost(contestant, fault))
+    for (const [kind, ofKind] of Object.entries(rows)) {
+      const cells = results.map(
+        ({ [kind]: { stallMs, rate } }) => `${number(stallMs / 1_000)} / ${Math.round(100 * rate)}%`,
+      )
+      ofKind.push([kind, contestant.title, ...cells])
+    }
+  }
+  return Object.values(rows).flat()
+}
+
 /** @param {string[]} headings @param {string[][]} rows */
 const markdown = (headings, rows) =>
   [headings, headings.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
@@ -192,6 +225,7 @@ for (const name of ALONE.filter((name) => wanted.includes(name))) {
 }
 const mixed = wanted.includes('mixed') ? await measureMixed() : []
 const faults = wanted.includes('faults') ? await measureFaults() : []
+const badHost = wanted.includes('faults') || wanted.includes('bad-host') ? await measureBadHost() : []
 
 const ours = titles.slice(0, -1)
 const aloneTable = markdown(
@@ -222,9 +256,14 @@ const faultsTable = markdown(
     ...Object.values(faults).map(stall),
   ]),
 )
+const badHostTable = markdown(
+  ['longest stall, s / rate afterwards', 'system', ...Object.keys(NETWORK_FAULTS)],
+  badHost,
+)
 const sections = [
   ['apps', '', [Object.keys(alone).length > 0 && aloneTable, mixed.length > 0 && mixedTable].filter(Boolean)],
   ['faults', ' --only faults', faults.length > 0 ? [faultsTable] : []],
+  ['badhost', ' --only faults', badHost.length > 0 ? [badHostTable] : []],
 ]
 for (const [section, args, tables] of sections) {
   if (tables.length === 0) continue
@@ -235,4 +274,4 @@ for (const [section, args, tables] of sections) {
   if (options.docs) writeFileSync(page, between(readFileSync(page, 'utf8'), section, report))
 }
 if (options.json !== undefined)
-  writeFileSync(options.json, `${JSON.stringify({ about, alone, mixed, faults }, null, 2)}\n`)
+  writeFileSync(options.json, `${JSON.stringify({ about, alone, mixed, faults, badHost }, null, 2)}\n`)

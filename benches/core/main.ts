@@ -3,6 +3,9 @@
 //   npm run bench -- core [--only udp,merkle,phi,state] [--beside DIRECTORY] [--built]
 //
 // `--beside` names another built clone or installed package, and adds this build's time as a fraction of its time.
+//
+// The UDP row counts per second of CPU time while 64 peers send pings. The other rows use the JavaScript API with
+// values of 100 bytes, so they include the call into the addon.
 import { createRequire } from 'node:module'
 import { join, resolve } from 'node:path'
 import { ROOT } from '../../scripts/build/tools.mjs'

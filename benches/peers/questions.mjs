@@ -1,5 +1,14 @@
 // The questions that all libraries are asked by the same calls. Each gives one or more figures for a cluster. Smaller is better, unless the
 // figure has `more`.
+//
+// - join: all members start together beside one running seed, until each sees all others.
+// - update: a random member writes 100 bytes, until the callback on the other members.
+// - rate: the members write in turns, at a rate that rises in steps. A step fails if the writers fall behind, or if an
+//   update is missing 3 s after the last write.
+// - idle: traffic includes IP and UDP headers. Private memory excludes shared pages and the memory of the bare runtime.
+// - crash: a process with one member gets SIGKILL.
+// - loss: packets are dropped at random, so each death is false. One that half of the members report counts as 0.5.
+// - split: two halves are partitioned for a minute. `never` means no recovery within three minutes.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { median, quantile, sorted } from '../processes.mjs'
 

@@ -2,6 +2,9 @@
 // docs/performance/benchmarks.md. Each step checks its result, and the first failure exits with code 1. Needs Linux.
 //
 //   npm run bench -- scale [--members 1000] [--pairs 100] [--only large,pairs] [--built]
+//
+// A step finishes when every member has the result. Its CPU time includes the time until the load is back to twice
+// the idle load. Without enough CPU, each process runs for 10 ms in every 2 s, as under a container's quota.
 import { ok } from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -1,7 +1,15 @@
 // Counts the packets, bytes, connections, descriptors and memory of each feature by cluster size, and prints the
-// tables of docs/production/sizing.md. Needs root on Linux, iproute2 and nftables.
+// tables of docs/performance/benchmarks.md. Needs root on Linux, iproute2 and nftables.
 //
 //   npm run bench -- sizing [--members 5,20,100] [--built]
+//
+// The cluster is encrypted and has default options, with up to 25 members per process. Packets include TCP
+// acknowledgements, and bytes include all headers. Use an idle machine, because delayed answers cause retries.
+// - A call's traffic is the median of 11 calls on open connections. Each sample includes the next 300 ms, minus the
+//   idle traffic of that time.
+// - Idle traffic is the median of three 15 s windows, starting a minute after the features opened.
+// - Descriptors and memory are the growth of the processes, divided by the number of members. Memory is resident
+//   memory after garbage collection, without the free part of the JavaScript heap.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { obstacle } from '../../__test__/system/netns/lab.mjs'
 import { MeteredCluster, nameOf, SETTLE_MS, type Traffic } from '../../__test__/system/sizing/metered.js'

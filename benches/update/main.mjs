@@ -2,6 +2,9 @@
 // counter with `txn` on three etcd servers, and with `INCR` on one Redis server without a replica.
 // Each member or client is a process on loopback with default options. Exits with 1 if a number was returned
 // twice.
+//
+// Single calls are 20 ms apart, and throughput has 32 callers per process. An etcd client sends one `txn` that expects
+// the last value it saw, and concurrent calls for one key share it. "Batched" also nests those of different keys.
 import { nodeCommand } from '../../__test__/support/member-process.mjs'
 import { machine } from '../../scripts/build/tools.mjs'
 import { startFleet } from '../fleet.mjs'
