@@ -6,7 +6,8 @@ use std::sync::Arc;
 use hearsay_base::{RoundTrip, RoundTrips};
 
 use super::Gossip;
-use super::records::{Source, find_for_repair};
+use super::lookup::find_for_repair;
+use super::records::Source;
 use crate::replication::relay::{BatchTask, COLLECTOR_BYTES_PER_SECOND_MIN, Relay};
 use crate::replication::sync::RepairSource;
 use crate::replication::transfer::Transfer;

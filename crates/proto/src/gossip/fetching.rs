@@ -2,7 +2,8 @@
 
 use super::Gossip;
 use super::inbound::Sender;
-use super::records::{Source, find_record, guess_successor};
+use super::lookup::{find_record, guess_successor};
+use super::records::Source;
 use crate::membership::join::PullProgress;
 use crate::shared::budget::Class;
 use crate::shared::member::MemberId;

@@ -9,10 +9,12 @@ mod acks;
 mod actions;
 mod address;
 mod admission;
+mod anti_entropy;
 mod arriving_peers;
 mod beats;
 mod blocked;
 mod bulk;
+mod capabilities;
 mod capacity;
 mod catch_up;
 mod claims;
@@ -26,6 +28,7 @@ mod forming;
 mod frames;
 mod handover;
 mod handshakes;
+mod header_flags;
 mod health;
 mod heartbeats;
 mod history;
@@ -34,23 +37,31 @@ mod leave;
 mod liveness_connections;
 mod locks;
 mod logging;
+mod lookup;
 mod loopback;
+mod matches;
 mod merge;
 mod messages;
 mod mtu;
 mod notice_limiter;
 mod outbound;
 mod persistence;
+mod placement;
+mod quorum_risk;
 mod ready;
 mod records;
+mod replication_lag;
 mod retention;
 mod snapshot;
+mod spreading;
 mod staleness;
 mod tap;
 #[cfg(test)]
 mod tests;
 mod updates;
+mod voter_admission;
 mod voters;
+mod watchers;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -107,8 +118,9 @@ pub use locks::EarlierVoter;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;
+pub use quorum_risk::QuorumRisk;
 pub use tap::{MessageDetail, MessageSummary, PacketSummary};
-pub use voters::{QuorumRisk, Voter};
+pub use voters::Voter;
 
 /// Name, address and tags of a new member.
 #[derive(Clone, PartialEq, Debug)]
@@ -205,7 +217,7 @@ pub struct Gossip {
     pull_source: Option<(MemberId, SocketAddr)>,
     locking: locks::Locking,
     handoff: locks::Handoff,
-    voters: voters::Voters,
+    risk_scan: quorum_risk::RiskScan,
     loopback: loopback::Loopback,
     /// Whether this member has stopped because of a name conflict.
     conflicted: bool,
@@ -228,10 +240,8 @@ impl Gossip {
         let profile = Profile {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
-            id: voters::generate_member_id_with_host(&config, &mut rng),
-            revision: config.gossip.capabilities()
-                | voters::capabilities(&config)
-                | bulk::capabilities(&config),
+            id: placement::generate_member_id_with_host(&config, &mut rng),
+            revision: capabilities::configured(&config),
             address: identity.address,
             tags: identity.tags,
         };
@@ -287,7 +297,7 @@ impl Gossip {
             pull_source: None,
             locking: locks::Locking::new(locks),
             handoff: locks::Handoff::default(),
-            voters: voters::Voters::default(),
+            risk_scan: quorum_risk::RiskScan::default(),
             loopback: loopback::Loopback::default(),
             conflicted: false,
             rng,

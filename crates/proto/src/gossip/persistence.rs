@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::Gossip;
 use super::outbound::ReadyOutput;
-use super::voters::has_host_hash;
+use super::placement::has_host_hash;
 use crate::shared::config::RepairRule;
 use crate::shared::history::Birth;
 use crate::shared::member::{HAS_STORAGE, MemberId};
