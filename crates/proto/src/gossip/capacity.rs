@@ -77,7 +77,7 @@ impl Gossip {
     pub(super) fn pause_repair(&mut self, now: Now, peer: MemberId) {
         let level = self.store_fill_level();
         self.health.capacity.pause_repair(now.mono, peer, level, &self.health.heal);
-        self.health.catch_up.record_lack_of_room();
+        self.catch_up.record_lack_of_room();
         self.sync.handle_store_full();
     }
 

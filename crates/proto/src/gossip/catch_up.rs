@@ -1,4 +1,4 @@
-//! Connects [`CatchUp`](crate::health::catch_up::CatchUp) to the engine: names the sources, compares Merkle
+//! Connects [`CatchUp`](crate::coordination::catch_up::CatchUp) to the engine: names the sources, compares Merkle
 //! roots with them, and reports a healed partition (`S15`).
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use hearsay_locks::types::Term;
 
 use super::Gossip;
 use super::inbound::Sender;
-use crate::health::catch_up::Standing;
+use crate::coordination::catch_up::Standing;
 use crate::membership::join::Matched;
 use crate::shared::member::{Liveness, Member, MemberId};
 use crate::shared::output::Event;
@@ -22,20 +22,20 @@ impl Gossip {
     pub(super) fn begin_heal(&mut self, now: Now, returned: &Member) {
         let (before, clock) = (self.sync_metrics(), self.advertised_clock(now).second());
         self.health.heal.begin(now, returned.name().clone(), before);
-        self.health.catch_up.begin_heal_wait(now, clock);
+        self.catch_up.begin_heal_wait(now, clock);
         self.add_catch_up_source(now, returned.id());
     }
 
     /// Records that the peer `id` has the writes for which this member has begun to wait.
     pub(super) fn add_catch_up_source(&mut self, now: Now, id: MemberId) {
         if id != self.roster.my_id() && self.roster.is_live(id) {
-            self.health.catch_up.add_source(now.mono, id, self.roster.live_count(), &mut self.rng);
+            self.catch_up.add_source(now.mono, id, self.roster.live_count(), &mut self.rng);
         }
     }
 
     /// Makes the live voters of the current term sources, while locks wait.
     pub(super) fn add_voters_as_sources(&mut self, now: Now) {
-        let catch_up = &mut self.health.catch_up;
+        let catch_up = &mut self.catch_up;
         let Some(term) = self.locking.locks.term().filter(|_| catch_up.may_lack_lock_writes(now.mono)) else {
             return;
         };
@@ -63,7 +63,7 @@ impl Gossip {
     /// Makes locks wait until this member has the writes that lock holders have made up to now.
     pub(super) fn begin_lock_wait(&mut self, now: Now) {
         let clock = self.advertised_clock(now).second();
-        self.health.catch_up.begin_lock_wait(now, clock);
+        self.catch_up.begin_lock_wait(now, clock);
         self.add_voters_as_sources(now);
     }
 
@@ -119,30 +119,29 @@ impl Gossip {
             Sender { is_stale: true, .. } => Standing::Stale,
             _ => Standing::Current,
         };
-        self.health.catch_up.record_standing(sender.id, standing);
+        self.catch_up.record_standing(sender.id, standing);
     }
 
     /// Records that this member has the same members and entries as `peer` in the snapshot `settled`, which
     /// may complete the recovery from a partition.
     pub(super) fn record_equal_roots(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
-        if self.health.catch_up.completes_heal(now.mono, peer, settled, how == Matched::Ack) {
+        if self.catch_up.completes_heal(now.mono, peer, settled, how == Matched::Ack) {
             self.report_heal(now);
         }
     }
 
     pub(super) fn catch_up_timeout(&mut self, now: Now) {
-        if self.health.catch_up.is_heal_overdue(now.mono) {
+        if self.catch_up.is_heal_overdue(now.mono) {
             self.report_heal(now);
         }
-        let source =
-            self.health.catch_up.take_due_comparison(now.mono, self.roster.live_count(), &mut self.rng);
+        let source = self.catch_up.take_due_comparison(now.mono, self.roster.live_count(), &mut self.rng);
         if let Some(source) = source.filter(|_| !self.leave.has_begun()) {
             self.detector.confirm(now, source);
         }
     }
 
     fn report_heal(&mut self, now: Now) {
-        self.health.catch_up.finish_heal_wait(now.mono);
+        self.catch_up.finish_heal_wait(now.mono);
         let metrics = self.sync_metrics();
         if let Some(healed) = self.health.heal.finish(now.mono, metrics) {
             self.emit(Event::PartitionHealed(healed));

@@ -110,8 +110,7 @@ impl Gossip {
         let AckMatch::Beat { at, .. } = matched else { return };
         let Some((settled, roots)) = self.beats.take(from, seq) else { return };
         self.record_standing(sender);
-        let may_repair =
-            self.health.catch_up.handle_ack(now.mono, from, settled, self.locks_term().is_some());
+        let may_repair = self.catch_up.handle_ack(now.mono, from, settled, self.locks_term().is_some());
         let is_equal = (flags.members, flags.entries) == (Compared::Equal, Compared::Equal);
         if is_equal {
             self.record_equal_roots(now, from, settled, Matched::Ack);

@@ -13,7 +13,7 @@ impl Gossip {
         // Timestamps follow the fastest clock, so a snapshot is older by its lead than it seems.
         let lead_ms = self.advertised_clock(now).wall().0.saturating_sub(now.wall.0);
         let moment = Moment { stamped: settled, local: settled.minus(((lead_ms + 500) / 1_000) as u32) };
-        self.health.catch_up.record_match(now.mono, peer, moment, self.locks_term().is_some());
+        self.catch_up.record_match(now.mono, peer, moment, self.locks_term().is_some());
         if self.vouches_for_updates(peer) {
             self.forming.record_voter_match(moment);
             self.report_catch_up();

@@ -189,7 +189,7 @@ impl Gossip {
         self.join.record_entry(stored.version.stamp);
         // Defaults and renewed ephemeral values have old stamps, but were not missed.
         if !stored.version.stamp.is_default() && !stored.is_ephemeral() {
-            self.health.catch_up.record_entry(now.mono, stored.version.stamp.second());
+            self.catch_up.record_entry(now.mono, stored.version.stamp.second());
         }
         self.acknowledge_entry(now, &stored);
         self.notify_handover_of_entry(now, &stored, rumor);

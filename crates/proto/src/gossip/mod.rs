@@ -69,6 +69,7 @@ use std::sync::Arc;
 
 use hearsay_locks::Locks;
 
+use crate::coordination::catch_up::CatchUp;
 use crate::coordination::forming::Forming;
 pub use crate::coordination::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus, Sign};
 use crate::coordination::updates::Updates;
@@ -210,6 +211,7 @@ pub struct Gossip {
     arriving_peers: ArrivingPeers,
     blocked: BlockedLoops,
     health: Health,
+    catch_up: CatchUp,
     leave: Leave,
     handover: Handover,
     /// The member from which the state was last downloaded, and the address used. A seed may be reached at an
@@ -292,6 +294,7 @@ impl Gossip {
             arriving_peers: ArrivingPeers::default(),
             blocked: BlockedLoops::new(),
             health: Health::new(&config),
+            catch_up: CatchUp::new(&config),
             leave: Leave::No,
             handover: Handover::new(&config),
             pull_source: None,
@@ -325,7 +328,7 @@ impl Gossip {
         self.store.deadline() => self.handle_expired_entries(now),
         self.renewal_deadline() => self.renew_ephemerals(now),
         self.roster.deadline() => self.forget_members(now),
-        self.health.catch_up.deadline() => self.catch_up_timeout(now),
+        self.catch_up.deadline() => self.catch_up_timeout(now),
         self.with_view(|view| self.forming.deadline(view, &self.locking.locks))
             => self.with_lock_input(now, Forming::handle_timeout),
         self.handoff.deadline() => self.handoff_timeout(now),
@@ -460,6 +463,7 @@ impl Gossip {
         let tables = [
             ("observed addresses", self.observed_addresses.len(), OBSERVED_MAX),
             self.beats.size(),
+            self.catch_up.size(),
             ("outbox", self.outbox.len, outbound::OUTBOX_MAX),
             ("waits for confirmation", self.acks.len(), crate::replication::acks::WAITERS_MAX),
         ];

@@ -1,7 +1,7 @@
 //! Tracks the recovery from a partition.
 //!
 //! A *heal* starts when the first dead member returns, and finishes when this member has
-//! [caught up](super::catch_up). Its summary counts the missed entries that arrived in that time, and what
+//! caught up (`S15`). Its summary counts the missed entries that arrived in that time, and what
 //! anti-entropy sent.
 
 use std::collections::BTreeSet;

@@ -5,7 +5,6 @@
 //! engine acts on those.
 
 mod capacity;
-pub mod catch_up;
 mod clock;
 mod departures;
 mod discards;
@@ -44,7 +43,6 @@ pub fn scan_interval(roster: &Roster) -> Duration {
 pub struct Health {
     pub clocks: clock::Clocks,
     pub heal: heal::Heal,
-    pub catch_up: catch_up::CatchUp,
     pub departures: departures::DepartureQuestions,
     pub missing: missing::MissingPeers,
     pub foreign_seeds: foreign_seeds::ForeignSeeds,
@@ -58,7 +56,6 @@ impl Health {
         Health {
             clocks: clock::Clocks::default(),
             heal: heal::Heal::new(),
-            catch_up: catch_up::CatchUp::new(config),
             departures: departures::DepartureQuestions::default(),
             missing: missing::MissingPeers::default(),
             foreign_seeds: foreign_seeds::ForeignSeeds::default(),
@@ -99,7 +96,7 @@ impl Health {
 
     /// The name, length and limit of each table that peers can fill.
     pub fn tables(&self) -> impl Iterator<Item = (&'static str, usize, usize)> {
-        [self.heal.size(), self.catch_up.size(), self.clocks.size()].into_iter().chain(self.reports.tables())
+        [self.heal.size(), self.clocks.size()].into_iter().chain(self.reports.tables())
     }
 }
 

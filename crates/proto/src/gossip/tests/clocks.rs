@@ -69,7 +69,7 @@ fn returned_member_with_a_slow_clock_has_the_missed_writes_before_it_takes_locks
     let death = Claim { id: world.id(1), incarnation: Incarnation(0), liveness: Liveness::Dead, accusers };
     world.inject(1, world.id(0), address(0), &[Message::Claims(vec![death])]);
     let mut seconds = 0;
-    while world.hosts[1].gossip.health.catch_up.may_lack_lock_writes(world.mono) {
+    while world.hosts[1].gossip.catch_up.may_lack_lock_writes(world.mono) {
         world.command(0, |g, now| g.set(now, b"busy", value("1"), None)).unwrap();
         world.run(secs(1));
         seconds += 1;
@@ -88,8 +88,7 @@ fn returned_member_waits_for_the_missed_write_although_no_other_write_shows_the_
         assert_eq!(world.liveness(0, "b"), Some(Liveness::Dead));
         world.cut.clear();
         write_without_gossip(&mut world, fast, "missed");
-        let is_waiting =
-            |world: &World| world.hosts[slow].gossip.health.catch_up.may_lack_lock_writes(world.mono);
+        let is_waiting = |world: &World| world.hosts[slow].gossip.catch_up.may_lack_lock_writes(world.mono);
         let mut has_waited = false;
         for _ in 0..200 {
             world.run(secs(1) / 10);

@@ -115,7 +115,7 @@ fn restarted_member_that_the_cluster_contacts_may_lock_once_it_has_copied_the_st
     world.join(late, 9);
     world.run_until(secs(30), |w| !w.hosts[late].gossip.join.is_joining());
     world.join(running, late);
-    world.run_until(secs(1), |w| w.hosts[late].gossip.health.catch_up.may_lack_lock_writes(w.mono));
+    world.run_until(secs(1), |w| w.hosts[late].gossip.catch_up.may_lack_lock_writes(w.mono));
     world.run_until(secs(120), |w| w.hosts[late].gossip.join.is_ready());
     let (gossip, now) = (&world.hosts[late].gossip, world.now_of(late));
     assert!((0..2_000).all(|n| gossip.get(now, n.to_string().as_bytes()).is_some()));

@@ -94,7 +94,7 @@ impl Wait {
 }
 
 impl CatchUp {
-    pub(super) fn new(config: &Config) -> CatchUp {
+    pub fn new(config: &Config) -> CatchUp {
         let per_second =
             (config.datagram_rate() / BANDWIDTH_PER_COMPARISON).clamp(1, COMPARISONS_PER_SECOND_MAX);
         CatchUp {
@@ -318,7 +318,7 @@ impl CatchUp {
     }
 
     /// The name, length and limit of the table of sources, for audits.
-    pub(super) fn size(&self) -> (&'static str, usize, usize) {
+    pub fn size(&self) -> (&'static str, usize, usize) {
         ("catch-up sources", self.sources.len(), SOURCES_MAX)
     }
 }
