@@ -33,16 +33,24 @@ impl Gossip {
     /// Rejects the peers on loopback that joined while all members ran on this machine. Call it when `member`
     /// becomes live.
     pub(super) fn reject_loopback_peers(&mut self, member: &Member) {
-        if member.address().ip().is_loopback() && !self.advertises_loopback(self.roster.my_id()) {
-            self.loopback.peers.insert(member.id());
+        self.update_loopback_peers(member);
+        // The search for a member on another machine reads the whole member table.
+        if self.loopback.peers.is_empty() {
+            return;
         }
+        let Some(rejection) = self.loopback_rejection() else { return };
+        for id in self.loopback.peers.clone() {
+            self.post(id, rejection.clone(), Class::Detector);
+        }
+    }
+
+    /// Adds `newly_live` to the peers on loopback if it is one, and removes those that are gone or have moved.
+    fn update_loopback_peers(&mut self, newly_live: &Member) {
         let mut peers = std::mem::take(&mut self.loopback.peers);
-        peers.retain(|&id| self.roster.is_live(id) && self.advertises_loopback(id));
-        if let Some(rejection) = peers.first().and_then(|_| self.loopback_rejection()) {
-            for &id in &peers {
-                self.post(id, rejection.clone(), Class::Detector);
-            }
+        if newly_live.address().ip().is_loopback() && !self.advertises_loopback(self.roster.my_id()) {
+            peers.insert(newly_live.id());
         }
+        peers.retain(|&id| self.roster.is_live(id) && self.advertises_loopback(id));
         self.loopback.peers = peers;
     }
 

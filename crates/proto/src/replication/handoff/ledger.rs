@@ -15,6 +15,10 @@ const ROWS_MAX: usize = 1 << 19;
 const ROWS_PER_LOG: usize = 4;
 /// A backlogged writer lists expired rows too, so a copy keeps each row for at least this long.
 const COPY_RETENTION_MIN: Duration = Duration::from_secs(5);
+/// For [`Log::append`]: the new row replaces no earlier one.
+const ALL_SEALED: u64 = u64::MAX;
+/// For [`Log::append`]: the new row may replace any recent one that it covers.
+const NONE_SEALED: u64 = 0;
 
 #[derive(Default)]
 pub struct Ledger {
@@ -31,17 +35,22 @@ impl Ledger {
     pub fn record_release(&mut self, now: Mono, me: MemberId, release: &WriteList) {
         let id = LogId { owner: me, scope: release.log.scope };
         // A holder may be reading the log of all locks, whose rows must therefore not move.
-        let sealed = if id.scope == LogScope::AllLocks { u64::MAX } else { 0 };
+        let sealed = if id.scope == LogScope::AllLocks { ALL_SEALED } else { NONE_SEALED };
         for row in &release.rows {
-            self.end += 1;
-            let row = Row { position: self.end, ..Row::from_wire(now, row, Duration::ZERO) };
-            self.edit(id, |log| {
-                if !log.has_recently_covered(&row) {
-                    log.append(row, sealed);
-                }
-            });
+            self.append_unless_covered(id, Row::from_wire(now, row, Duration::ZERO), sealed);
         }
         self.enforce_limit();
+    }
+
+    /// Appends `row` at this ledger's next position, unless a recent row of the log already requires as much.
+    fn append_unless_covered(&mut self, id: LogId, mut row: Row, sealed: u64) {
+        self.end += 1;
+        row.position = self.end;
+        self.edit(id, |log| {
+            if !log.has_recently_covered(&row) {
+                log.append(row, sealed);
+            }
+        });
     }
 
     /// Adds a part of a member's own log to its copy.
@@ -49,7 +58,7 @@ impl Ledger {
         self.edit(list.log, |log| {
             for row in &list.rows {
                 if row.position > log.end() {
-                    log.append(Row::from_wire(now, row, COPY_RETENTION_MIN), u64::MAX);
+                    log.append(Row::from_wire(now, row, COPY_RETENTION_MIN), ALL_SEALED);
                 }
             }
         });

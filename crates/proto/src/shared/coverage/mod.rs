@@ -296,17 +296,22 @@ impl Coverage {
         }
     }
 
-    /// Records that a lasting value was overwritten or deleted.
+    /// Records that a lasting value was overwritten or deleted. Its writer's row covers it, now or after a wait, or
+    /// else it gets a row of its own in the table of keys.
     pub(crate) fn record_replaced(&mut self, now: Second, key_hash: u64, version: Version) {
         self.is_unsaved = true;
-        let (Version { stamp, writer }, id) = (version, key_id(key_hash, version));
-        if self.me == Some(writer) {
-            self.own_replaced = self.own_replaced.max(stamp);
+        if self.me == Some(version.writer) {
+            self.own_replaced = self.own_replaced.max(version.stamp);
         }
         if self.covers_writer(version) {
-            self.writers.touch(writer.0, now);
-        } else if !self.try_wait(now, id, version) {
-            self.keys.raise(CoverageRow { id, until: stamp, used: now });
+            // Postpone the eviction of the writer's row, which is now the evidence for this value.
+            self.writers.touch(version.writer.0, now);
+            return;
+        }
+        let id = key_id(key_hash, version);
+        let awaits_writer_row = self.try_wait(now, id, version);
+        if !awaits_writer_row {
+            self.keys.raise(CoverageRow { id, until: version.stamp, used: now });
         }
     }
 
