@@ -35,7 +35,19 @@ pub struct VoterChange {
     pub dissolves_group: bool,
 }
 
+impl VoterChange {
+    /// Whether a proposed new voter is not alive or lacks the cluster state.
+    fn is_futile(&self, context: &Context<'_>) -> bool {
+        let mut invited = self.voters.iter().filter(|id| !context.term.voters.contains(id));
+        invited.any(|id| !context.is_alive(*id) || context.eligibility.is_unsynced(context.now, *id))
+    }
+}
+
 impl Context<'_> {
+    fn voter_change_timeout(&self) -> Time {
+        self.round_trips.farthest().timeout_micros(VOTER_CHANGE_TIMEOUT, 2)
+    }
+
     /// Whether `voters` adds a stale member, and stale members could then form a quorum without this coordinator
     /// (`L27`). False if the coordinator is stale too, because there may be no better members.
     fn adds_to_stale_majority(&self, voters: &[MemberId]) -> bool {
@@ -139,90 +151,123 @@ impl Coordinator {
         if self.next_token >= term.base + context.config.tokens || self.is_preempted {
             return Some(next);
         }
-        let timeout = context.round_trips.farthest().timeout_micros(VOTER_CHANGE_TIMEOUT, 2);
         let survivor = self.surviving_term(context.now);
-        // The answers to an invitation may be the first sign that a member is stale.
-        let is_outdated = |change: &mut VoterChange| {
-            change.dissolves_group != survivor.is_some() || context.adds_to_stale_majority(&change.voters)
-        };
-        if self.change.take_if(is_outdated).is_some() {
-            self.progress.retain(|id, _| term.voters.contains(id));
-        }
+        let dissolves_group = survivor.is_some();
+        self.abort_outdated_change(context, dissolves_group);
         if let Some(change) = &self.change {
-            // Before the change is proposed, the current voters must know of it and each new voter must have
-            // agreed. A new voter also needs the full cluster state.
-            let lacks_state = |id: &MemberId| context.eligibility.is_unsynced(context.now, *id);
-            let ready = |id: &MemberId| {
-                term.voters.contains(id)
-                    || !lacks_state(id) && self.progress.get(id).is_some_and(|s| s.agrees_to_change)
-            };
-            if change.voters.iter().all(ready) && self.all_voters_informed(context, |s| s.agrees_to_change) {
-                // A new term makes each holder report its locks again. After a failover, far holders have too
-                // little of their leases left for that, so they are acknowledged first.
-                let awaits_holders = self.recovery.is_some() || !self.pending_acks.is_empty();
-                if awaits_holders && context.now < change.since + context.voter_timeout(0, 2) {
+            if self.is_change_agreed(context, change) {
+                if self.awaits_holders(context, change) {
                     return None;
                 }
-                let voters = if survivor.is_some() { term.voters.clone() } else { change.voters.clone() };
+                let voters = if dissolves_group { term.voters.clone() } else { change.voters.clone() };
                 return Some(Term { voters, merged_into: survivor.map(Box::new), ..next });
             }
-            // If a proposed new voter is not alive or lacks the cluster state, abort the change without
-            // waiting for the timeout. A change without that member may succeed immediately.
-            let mut invited = change.voters.iter().filter(|id| !term.voters.contains(id));
-            let is_futile = invited.any(|id| !context.is_alive(*id) || lacks_state(id));
-            if !is_futile && context.now < change.since + timeout {
-                return None;
+            // A futile change is aborted before its timeout, because another change may succeed immediately.
+            if !change.is_futile(context) {
+                if context.now < change.since + context.voter_change_timeout() {
+                    return None;
+                }
+                let silent = self.silent_invitees(context, change);
+                self.back_off(context.now, silent);
             }
-            if !is_futile {
-                let is_silent =
-                    |id: &&MemberId| !ready(id) && !self.progress.get(id).is_some_and(|s| s.has_caught_up);
-                let missing = change.voters.iter().filter(is_silent).copied().collect::<Vec<_>>();
-                self.unresponsive.retain(|_, until| context.now < *until);
-                self.unresponsive
-                    .extend(missing.into_iter().map(|id| (id, context.now + UNRESPONSIVE_EXCLUSION_TIME)));
-                self.retry_voter_change_at = context.now + VOTER_CHANGE_RETRY_DELAY;
-            }
-            self.change = None;
-            self.progress.retain(|id, _| term.voters.contains(id));
+            self.abort_change(term);
         }
-        // After a failed change of voters, wait before retrying. Stop waiting once all current voters have
-        // responded, so that a voter that has exited in the meantime is replaced immediately.
-        let tried = self.retry_voter_change_at.saturating_sub(VOTER_CHANGE_RETRY_DELAY + timeout);
-        if context.now < self.retry_voter_change_at
+        if !self.awaits_retry(context) && !self.would_change_stall(context) {
+            self.begin_change_if_needed(context, dissolves_group);
+        }
+        None
+    }
+
+    fn abort_change(&mut self, term: &Term) {
+        self.change = None;
+        self.progress.retain(|id, _| term.voters.contains(id));
+    }
+
+    fn abort_outdated_change(&mut self, context: &Context<'_>, dissolves_group: bool) {
+        // The answers to an invitation may be the first sign that a member is stale.
+        let is_outdated = |change: &VoterChange| {
+            change.dissolves_group != dissolves_group || context.adds_to_stale_majority(&change.voters)
+        };
+        if self.change.as_ref().is_some_and(is_outdated) {
+            self.abort_change(context.term);
+        }
+    }
+
+    /// Whether `id` is a voter already, or has agreed to become one and has the full cluster state.
+    fn is_ready_to_vote(&self, context: &Context<'_>, id: MemberId) -> bool {
+        context.term.voters.contains(&id)
+            || !context.eligibility.is_unsynced(context.now, id)
+                && self.progress.get(&id).is_some_and(|s| s.agrees_to_change)
+    }
+
+    /// Whether each proposed voter is ready, and the current voters know of the change.
+    fn is_change_agreed(&self, context: &Context<'_>, change: &VoterChange) -> bool {
+        change.voters.iter().all(|id| self.is_ready_to_vote(context, *id))
+            && self.all_voters_informed(context, |s| s.agrees_to_change)
+    }
+
+    /// Whether an agreed change must wait until the lock holders are acknowledged. A new term makes each holder
+    /// report its locks again, and after a failover far holders have too little of their leases left for that.
+    fn awaits_holders(&self, context: &Context<'_>, change: &VoterChange) -> bool {
+        (self.recovery.is_some() || !self.pending_acks.is_empty())
+            && context.now < change.since + context.voter_timeout(0, 2)
+    }
+
+    /// The proposed voters that are not ready, except those that have caught up since their invitation.
+    fn silent_invitees(&self, context: &Context<'_>, change: &VoterChange) -> Vec<MemberId> {
+        let is_silent = |id: &MemberId| {
+            !self.is_ready_to_vote(context, *id) && !self.progress.get(id).is_some_and(|s| s.has_caught_up)
+        };
+        change.voters.iter().copied().filter(is_silent).collect()
+    }
+
+    /// Delays the retry of a change that timed out, and excludes the `silent` members from it.
+    fn back_off(&mut self, now: Time, silent: Vec<MemberId>) {
+        self.unresponsive.retain(|_, until| now < *until);
+        self.unresponsive.extend(silent.into_iter().map(|id| (id, now + UNRESPONSIVE_EXCLUSION_TIME)));
+        self.retry_voter_change_at = now + VOTER_CHANGE_RETRY_DELAY;
+    }
+
+    /// Whether it is too early to retry a change that timed out. The wait stops once all current voters have
+    /// responded, so that a voter that has exited in the meantime is replaced immediately.
+    fn awaits_retry(&self, context: &Context<'_>) -> bool {
+        let tried = self
+            .retry_voter_change_at
+            .saturating_sub(VOTER_CHANGE_RETRY_DELAY + context.voter_change_timeout());
+        context.now < self.retry_voter_change_at
             && !self.all_voters_informed(context, |s| s.ack_received_at > tried)
-        {
-            return None;
-        }
-        // Start a change of voters only if no voter would stall it: each must be alive, have exited, or have
-        // been silent long enough to be replaced without its consent.
+    }
+
+    /// Whether a voter would stall a change. None does if each is alive, has exited, or has been silent long enough
+    /// to be replaced without its consent.
+    fn would_change_stall(&self, context: &Context<'_>) -> bool {
         let reachable =
-            self.progress.iter().filter(|(id, _)| term.voters.contains(id)).all(|(id, progress)| {
+            self.progress.iter().filter(|(id, _)| context.term.voters.contains(id)).all(|(id, progress)| {
                 context.is_alive(*id)
                     || context.has_exited(*id)
                     || context.now >= progress.ack_received_at + context.hold_wait(*id)
             });
-        if !reachable && !context.config.experiment_disables(LockRule::AgreedChange) {
-            return None;
-        }
+        !reachable && !context.config.experiment_disables(LockRule::AgreedChange)
+    }
+
+    /// Starts a change if the group is about to merge into another, or if other voters are wanted.
+    fn begin_change_if_needed(&mut self, context: &Context<'_>, dissolves_group: bool) {
         // While a new group still checks that it has a majority (its probation, `L23`), keep the voters. New
         // voters would not know that this check is unfinished.
-        let voters = if context.is_blocked_by_probation { None } else { self.wanted_voters(context) };
-        if survivor.is_some() || voters.is_some() {
-            for progress in self.progress.values_mut() {
-                progress.agrees_to_change = false;
-            }
-            let voters = voters.filter(|_| survivor.is_none()).unwrap_or_else(|| vec![context.me]);
-            for id in &voters {
-                self.progress.entry(*id).or_default();
-            }
-            // A voter's ack identifies its RENEW only by the send time. If a RENEW for the previous change
-            // was sent at this very instant, start this change 1 µs later, so that the old ack does not count
-            // as agreement.
-            let was_just_sent =
-                self.progress.values().any(|s| s.renew_sent_at == context.now && !s.sent_no_change);
-            let since = context.now + Time::from(was_just_sent);
-            self.change = Some(VoterChange { since, voters, dissolves_group: survivor.is_some() });
+        let wanted = if context.is_blocked_by_probation { None } else { self.wanted_voters(context) };
+        let Some(voters) = (if dissolves_group { Some(vec![context.me]) } else { wanted }) else { return };
+        for progress in self.progress.values_mut() {
+            progress.agrees_to_change = false;
         }
-        None
+        for id in &voters {
+            self.progress.entry(*id).or_default();
+        }
+        // A voter's ack identifies its RENEW only by the send time. If a RENEW for the previous change
+        // was sent at this very instant, start this change 1 µs later, so that the old ack does not count
+        // as agreement.
+        let was_just_sent =
+            self.progress.values().any(|s| s.renew_sent_at == context.now && !s.sent_no_change);
+        let since = context.now + Time::from(was_just_sent);
+        self.change = Some(VoterChange { since, voters, dissolves_group });
     }
 }
