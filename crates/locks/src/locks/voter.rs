@@ -165,24 +165,32 @@ impl Locks {
     /// Until when this member can be certain that the voters of the newly adopted `term` have not been
     /// replaced (`L13`). The coordinator's lease renewals extend this time later.
     pub(super) fn certain_until_in(&self, term: &Term) -> Time {
-        let hold = self.agreed_times_in(Some(term)).hold;
-        match &self.term {
-            // This term merges the group into another, and this member knows nothing about changes to that
-            // group's voters.
-            _ if term.merged_into.is_some() => 0,
-            // An existing voter cannot be replaced until `config.hold` after its last ack.
-            Some(mine) if mine.group == term.group && self.is_voter() => self.certain_until(),
-            // A new voter cannot be replaced until `config.hold` after it agreed to become a voter.
-            Some(mine) if mine.group == term.group => match &self.bootstrap.invitation {
-                Some((number, voters, at)) if *number + 1 == term.number && *voters == term.voters => {
-                    at + hold
-                }
-                _ => 0,
-            },
-            // A new group began after this member agreed to its bootstrap, so count from that agreement.
-            _ if term.number == 1 => self.bootstrap.agreed_at(term.coordinator).map_or(0, |at| at + hold),
-            _ => 0,
+        if term.merged_into.is_some() {
+            // This member knows nothing about changes to the voters of the surviving group.
+            return 0;
         }
+        let is_same_group = self.term.as_ref().is_some_and(|previous| previous.group == term.group);
+        if is_same_group && self.is_voter() {
+            // An existing voter cannot be replaced until `config.hold` after its last ack.
+            return self.certain_until();
+        }
+        // A new voter cannot be replaced until `config.hold` after it agreed: to its invitation, or to the bootstrap
+        // of a new group.
+        let agreed_at = if is_same_group {
+            self.invitation_accepted_at(term)
+        } else if term.number == 1 {
+            self.bootstrap.agreed_at(term.coordinator)
+        } else {
+            None
+        };
+        agreed_at.map_or(0, |at| at + self.agreed_times_in(Some(term)).hold)
+    }
+
+    /// When this member accepted the invitation to vote in `term`; `None` if its last invitation was to another term
+    /// or named other voters.
+    fn invitation_accepted_at(&self, term: &Term) -> Option<Time> {
+        let (invited_in, voters, at) = self.bootstrap.invitation.as_ref()?;
+        (*invited_in + 1 == term.number && *voters == term.voters).then_some(*at)
     }
 
     pub(super) fn handle_renew(&mut self, from: MemberId, renew: Body) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hearsay_proto::Event;
 use hearsay_proto::entry::{Entry, Key, Version};
-use hearsay_proto::member::{Incarnation, Liveness, MemberId};
+use hearsay_proto::member::{Incarnation, Liveness, Member, MemberId};
 use hearsay_proto::time::Mono;
 
 use super::Host;
@@ -18,6 +18,18 @@ const AUDIT_EVERY: u64 = 512;
 struct Belief {
     incarnation: Incarnation,
     liveness: Liveness,
+}
+
+/// The member whose liveness an event reports, and that liveness.
+fn reported_liveness(event: &Event) -> Option<(&Member, Liveness)> {
+    match event {
+        Event::MemberJoined(m) | Event::MemberUpdated(m) => Some((m, m.liveness)),
+        Event::MemberSuspected(m) => Some((m, Liveness::Suspect)),
+        Event::MemberRefuted(m) | Event::MemberRevived(m) => Some((m, Liveness::Alive)),
+        Event::MemberDied(m) => Some((m, Liveness::Dead)),
+        Event::MemberLeft(m) => Some((m, Liveness::Left)),
+        _ => None,
+    }
 }
 
 /// Whether this event about a member may follow one that reported the liveness `last`. A user who keeps a
@@ -92,46 +104,40 @@ impl Checker {
         self.limited[host].clear();
     }
 
-    /// Checks an event that a host reports to its user: the state of a member may only change as the merge
-    /// rules allow, and its events must come in order.
+    /// Checks an event that a host reports to its user, and records what later checks need.
     pub fn check_event(&mut self, host: usize, at: Mono, event: &Event) {
-        let (member, liveness) = match event {
-            Event::MemberJoined(m) | Event::MemberUpdated(m) => (m, m.liveness),
-            Event::MemberSuspected(m) => (m, Liveness::Suspect),
-            Event::MemberRefuted(m) | Event::MemberRevived(m) => (m, Liveness::Alive),
-            Event::MemberDied(m) => (m, Liveness::Dead),
-            Event::MemberLeft(m) => (m, Liveness::Left),
-            Event::MemberForgotten(m) => {
-                self.beliefs[host].remove(&m.id());
-                return;
+        if let Some((member, liveness)) = reported_liveness(event) {
+            return self.check_member_event(host, at, event, member, liveness);
+        }
+        match event {
+            Event::MemberForgotten(member) => {
+                self.beliefs[host].remove(&member.id());
             }
             Event::StateChanged(change) => {
-                let key = &change.entry.key;
                 self.record_limited(host, &change.entry);
-                if change.entry.is_ephemeral() {
-                    self.ephemeral_keys[host].insert(key.clone());
-                } else {
-                    self.ephemeral_keys[host].remove(key);
-                }
-                return;
+                self.record_ephemeral(host, &change.entry);
             }
-            Event::Rejoined { .. } => {
-                self.limited[host].clear();
-                return;
-            }
-            _ => return,
-        };
+            Event::Rejoined { .. } => self.limited[host].clear(),
+            _ => {}
+        }
+    }
+
+    /// The state of a member may only change as the merge rules allow, and its events must come in order.
+    fn check_member_event(
+        &mut self,
+        host: usize,
+        at: Mono,
+        event: &Event,
+        member: &Member,
+        liveness: Liveness,
+    ) {
+        let name = member.name();
         if matches!(event, Event::MemberUpdated(_)) && !liveness.is_live() {
-            self.fail(format!("host {host} at {at:?}: {} was updated while {liveness:?}", member.name()));
+            self.fail(format!("host {host} at {at:?}: {name} was updated while {liveness:?}"));
         }
         let new = Belief { incarnation: member.incarnation, liveness };
-        let old = if new.incarnation == Incarnation(0) && liveness == Liveness::Alive {
-            self.beliefs[host].get_mut(&member.id()).map(|known| std::mem::replace(known, new))
-        } else {
-            self.beliefs[host].insert(member.id(), new)
-        };
+        let old = self.replace_belief(host, member.id(), new);
         let Some(old) = old.filter(|_| self.trusts_members) else { return };
-        let name = member.name();
         if new.incarnation < old.incarnation {
             self.fail(format!("host {host} at {at:?}: incarnation of {name} fell from {old:?} to {new:?}"));
         }
@@ -143,6 +149,24 @@ impl Checker {
         }
         if !may_follow(old.liveness, event) {
             self.fail(format!("host {host} at {at:?}: {name} was {:?} before {event:?}", old.liveness));
+        }
+    }
+
+    /// Records a host's belief about a member, and returns the previous one. 'Alive at incarnation 0' only
+    /// overwrites an existing belief.
+    fn replace_belief(&mut self, host: usize, id: MemberId, new: Belief) -> Option<Belief> {
+        if new.incarnation == Incarnation(0) && new.liveness == Liveness::Alive {
+            self.beliefs[host].get_mut(&id).map(|known| std::mem::replace(known, new))
+        } else {
+            self.beliefs[host].insert(id, new)
+        }
+    }
+
+    fn record_ephemeral(&mut self, host: usize, entry: &Entry) {
+        if entry.is_ephemeral() {
+            self.ephemeral_keys[host].insert(entry.key.clone());
+        } else {
+            self.ephemeral_keys[host].remove(&entry.key);
         }
     }
 
