@@ -3,6 +3,7 @@
 mod bootstrap;
 mod campaign;
 mod client;
+mod discovery;
 #[cfg(feature = "explore")]
 mod explore;
 mod far_failover;
@@ -24,6 +25,7 @@ mod succession;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod voter;
 mod waits;
 
@@ -132,6 +134,12 @@ impl Locks {
             events: VecDeque::new(),
             keys_visited: 0,
         }
+    }
+
+    /// Whether this member is the coordinator and has finished collecting the locks that earlier coordinators
+    /// granted.
+    pub fn is_granting(&self) -> bool {
+        self.coordinator.as_ref().is_some_and(|coordinator| coordinator.recovery.is_none())
     }
 
     /// Restarts the state machine under a new member ID. Peers consider the old ID exited, so the member

@@ -3,7 +3,7 @@
 use hearsay_base::MemberId;
 
 use super::Locks;
-use super::bootstrap::EXITED_PING_DURATION;
+use super::discovery::EXITED_PING_DURATION;
 use crate::eligibility::Placement;
 use crate::message::Body;
 use crate::peer::Peer;
