@@ -30,6 +30,20 @@ pub struct NativeVoter {
 
 #[napi]
 impl NativeCluster {
+    /// Whether this member may hold a lock: it has received the writes that earlier holders replicated, as
+    /// far as it can store them.
+    #[napi]
+    pub fn may_lock(&self) -> Result<bool, JsError> {
+        self.read(|gossip, now| gossip.may_lock(now))
+    }
+
+    /// Why a lock call timed out while it waited for `mayLock`, or null if the cause is the initial state
+    /// transfer.
+    #[napi]
+    pub fn describe_lock_catch_up(&self) -> Result<Option<String>, JsError> {
+        self.read(|gossip, now| gossip.describe_lock_catch_up(now))
+    }
+
     /// Requests a lock and returns the request number. The `LockGranted` or `LockRefused` event with that
     /// number follows. With `skips_writes`, the holder neither waits for writes nor passes them on.
     #[napi]

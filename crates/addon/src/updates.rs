@@ -6,8 +6,9 @@ use hearsay_locks::types::key_of;
 use hearsay_proto::gossip::{UpdateObstacle, UpdateTtl, UpdateWrite, UpdateWritten};
 use napi_derive::napi;
 
-use crate::cluster::{NativeCluster, check_memory};
+use crate::cluster::NativeCluster;
 use crate::convert::{Copied, JsError, js_error, millis};
+use crate::state::check_memory;
 use crate::text::VersionText;
 
 /// What a round of `state.update` is waiting for.
