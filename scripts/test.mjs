@@ -17,6 +17,7 @@ const USAGE = `${Object.values(TIERS).map(describe).join('\n\n')}
 Options, after \`--\`:
   --only PART[,PART]...  runs only these parts
   --save FILE            writes the results to a file, with the time of every test file
+  --since COMMIT         skips the Rust parts of the full tier if their files are as in that commit
   --after FILE           takes the results that a file has, and runs only the other parts
 
 The last line is \`N passed, N failed, N skipped\`. One file or title: npm run test:ts -- __test__/coordination/ring.spec.ts -m 'title*'
@@ -40,6 +41,7 @@ function parse() {
         tier: { type: 'string', default: 'quick' },
         only: { type: 'string', multiple: true },
         save: { type: 'string' },
+        since: { type: 'string' },
         after: { type: 'string' },
         help: { type: 'boolean', short: 'h' },
       },
@@ -64,10 +66,10 @@ function parse() {
 
 const options = parse()
 if (options !== undefined) {
-  const { tier, only, save, after } = options
+  const { tier, only, save, since, after } = options
   const rows = after === undefined ? [] : savedRows(after)
   const isDue = ([name]) => only.includes(name) && !rows.some((done) => done.name === name)
-  for (const stage of tier.stages) rows.push(...(await runParts(Object.entries(stage).filter(isDue))))
+  for (const stage of tier.stages) rows.push(...(await runParts(Object.entries(stage).filter(isDue), since)))
   if (save !== undefined) writeFileSync(save, JSON.stringify(rows))
   process.exitCode = report(rows) ? 0 : 1
 }

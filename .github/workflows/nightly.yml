@@ -30,6 +30,22 @@ jobs:
       - name: npm packages
         if: ${{ !cancelled() }}
         run: npm audit --package-lock-only --audit-level=moderate
+  rust:
+    name: the parts that .ci/run can skip
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          package-manager-cache: false
+      - uses: ./.github/actions/rust
+        with:
+          components: clippy,rust-src
+      - run: npm run test:full -- --only targets,clippy,slow,sim
   acceptance:
     runs-on: ubuntu-24.04
     timeout-minutes: 330

@@ -15,6 +15,13 @@ export const QUICK_CRATES = [
 /** The crates whose tests need an optimised build. */
 export const SIM_CRATES = OPTIMISED.flatMap((name) => ['-p', name])
 
+/** Everything that the Rust tests and lints depend on: their sources, their settings, the files that they read, and their runner. */
+export const RUST_INPUTS = [
+  ...['crates', 'Cargo.toml', 'Cargo.lock', '.cargo', 'clippy.toml'],
+  ...['__test__/state/fixtures/format-1', '.github/workflows/nightly.yml', 'docs/reference/options.md'],
+  ...['.ci', 'scripts/test.mjs', 'scripts/test', 'scripts/build/tiers.mjs', 'scripts/build/tools.mjs'],
+]
+
 /** The directories whose tests need the shipped addon. */
 const SHIPPED = ['system', 'package']
 

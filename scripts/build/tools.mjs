@@ -53,6 +53,7 @@ export const tools = {
   biome: [process.execPath, join(ROOT, 'node_modules/@biomejs/biome/bin/biome')],
   ts: [process.execPath, '--import=@oxc-node/core/register'],
   cargo: ['cargo'],
+  git: ['git', '-c', 'safe.directory=*'],
 }
 
 /**

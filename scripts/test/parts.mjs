@@ -6,6 +6,7 @@ import {
   FULL_FILES,
   QUICK_CRATES,
   QUICK_FILES,
+  RUST_INPUTS,
   SIM_CRATES,
   SIM_FILES,
   SOLO_FILES,
@@ -14,8 +15,7 @@ import { run, tools } from '../build/tools.mjs'
 import { avaResults } from './ava-results.mjs'
 import { cargoResults, gossipTests, slowTests } from './cargo-output.mjs'
 
-const { cargo } = tools
-const git = ['git', '-c', 'safe.directory=*']
+const { cargo, git } = tools
 
 /**
  * @typedef {object} Part
@@ -23,6 +23,7 @@ const git = ['git', '-c', 'safe.directory=*']
  * @property {string[]} line the command
  * @property {() => Promise<string[] | undefined>} [select] returns further arguments, or undefined if the part cannot run here
  * @property {() => Promise<NodeJS.ProcessEnv | void>} [needs] its set-up, which may return environment variables
+ * @property {string[]} [inputs] all paths that it depends on; `--since` skips it if none has changed
  * @property {string[]} [compile] a command that compiles it in advance
  * @property {boolean} [isForeground] runs beside the other parts, because it mostly waits
  * @property {boolean} [hasOwnLane] runs beside all other parts
@@ -118,6 +119,7 @@ const simPart = (filter) => ({
     [...SIM_CRATES, '--profile', 'checked'],
     filter,
   ),
+  inputs: RUST_INPUTS,
   yields: true,
   // Much of a build uses one core. The other parts fill the rest.
   hasOwnLane: true,
@@ -154,6 +156,7 @@ const REST = {
   },
   targets: {
     summary: 'lint of the Rust code for macOS and Windows',
+    inputs: [...RUST_INPUTS, 'scripts/build/lint-targets.ts', 'scripts/build/std-source.ts'],
     needs: install,
     yields: true,
     isBuild: true,
@@ -162,12 +165,16 @@ const REST = {
   },
   clippy: {
     summary: 'lint of Rust',
+    inputs: RUST_INPUTS,
     component: 'clippy',
     yields: true,
     isBuild: true,
     line: [...cargo, 'clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings'],
   },
-  slow: cargoPart("slow_* of the quick tier's crates, in its build", QUICK_CRATES, slowTests),
+  slow: {
+    ...cargoPart("slow_* of the quick tier's crates, in its build", QUICK_CRATES, slowTests),
+    inputs: RUST_INPUTS,
+  },
   sim: simPart((listing) => skipping(gossipTests(listing))),
 }
 

@@ -20,7 +20,7 @@
 /**
  * The result of a part. `seconds` leaves out its set-up, and `cpuSeconds` includes it.
  *
- * @typedef {Results & Time & { builds: Time[] }} Row
+ * @typedef {Results & Time & { builds: Time[], unchangedSince?: string }} Row
  */
 
 /** Has the full output of each part, relative to the repository. */
@@ -46,7 +46,8 @@ function printSlowest(title, times) {
 }
 
 /** @type {(row: Row) => string} */
-export function formatRow({ name, passed, failed, skipped, seconds, cpuSeconds }) {
+export function formatRow({ name, passed, failed, skipped, seconds, cpuSeconds, unchangedSince }) {
+  if (unchangedSince !== undefined) return `skip ${name.padEnd(10)} its files are as in ${unchangedSince}`
   const counts = `${String(passed).padStart(5)} passed ${String(failed).padStart(4)} failed ${String(skipped).padStart(4)} skipped`
   const cpu = cpuSeconds ? `${duration(cpuSeconds)} CPU` : ''
   return `${failed === 0 ? 'ok  ' : 'FAIL'} ${name.padEnd(10)} ${counts} ${duration(seconds)}${cpu}`

@@ -4,6 +4,7 @@ import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { takeBuildTimes } from '../build/setup.mjs'
 import { ROOT, run, temporary, tools } from '../build/tools.mjs'
+import { isUnchanged } from './changes.mjs'
 import { childCpuMeter } from './cpu-time.cjs'
 import { succeeds } from './parts.mjs'
 import { showBuilding, showFinished, showRunning } from './progress.mjs'
@@ -93,11 +94,15 @@ async function setUpAndRun(name, part) {
   return { ...result, builds: [...builds, ...result.builds] }
 }
 
-/** @type {(parts: [string, Part][]) => Promise<Row[]>} */
-async function runInOrder(parts) {
+/** @type {(parts: [string, Part][], since?: string) => Promise<Row[]>} */
+async function runInOrder(parts, since) {
   const rows = []
   for (const [name, part] of parts) {
-    const result = await withCpuTime(() => setUpAndRun(name, part))
+    const isSkipped =
+      since !== undefined && part.inputs !== undefined && (await isUnchanged(since, part.inputs))
+    const result = isSkipped
+      ? row(name, { skipped: 1, unchangedSince: since })
+      : await withCpuTime(() => setUpAndRun(name, part))
     showFinished(result)
     rows.push(result)
   }
@@ -112,10 +117,11 @@ const laneOf = ([name, { isForeground, hasOwnLane }]) =>
  * Runs the foreground parts, which mostly wait for timers and sockets, beside the others, which mostly compute.
  *
  * @param {[string, Part][]} parts
+ * @param {string} [since] a commit; a part whose inputs have not changed since then is skipped
  * @returns {Promise<Row[]>} in the order of `parts`
  */
-export async function runParts(parts) {
+export async function runParts(parts, since) {
   const lanes = [...new Set(parts.map(laneOf))].map((lane) => parts.filter((one) => laneOf(one) === lane))
-  const rows = (await Promise.all(lanes.map(runInOrder))).flat()
+  const rows = (await Promise.all(lanes.map((lane) => runInOrder(lane, since)))).flat()
   return parts.flatMap(([name]) => rows.filter((one) => one.name === name))
 }
