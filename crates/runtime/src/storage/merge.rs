@@ -94,6 +94,123 @@ fn is_stale(left: &Own, other: &Own, tombstone_lifetime: Duration) -> bool {
     left.seen.second() < other.seen.second().minus(half)
 }
 
+/// The combined coverage of `stores` at the time `wall`.
+fn coverage_of(stores: &[&StoreSummary], tombstone_lifetime: Duration, wall: Wall) -> Coverage {
+    let mut coverage = Coverage::new(tombstone_lifetime, wall.second());
+    let saved = stores.iter().filter_map(|store| store.coverage.rows()).flatten();
+    saved.for_each(|rows| coverage.merge(wall.second(), rows));
+    coverage
+}
+
+/// What one merge has found so far.
+struct Merge {
+    /// Once the other store is read, `mine.entries` has only the keys that the other store lacks.
+    mine: StoreSummary,
+    theirs: StoreSummary,
+    their_own: Own,
+    /// Describes the member that used its store last. Its time is the time of the merge.
+    newer: Own,
+    tombstone_lifetime: Duration,
+    my_coverage: Coverage,
+    /// When the two stores were last in sync. Only a store without coverage has it.
+    synced: Option<Second>,
+    /// The encoded rows that are not written yet.
+    body: Vec<u8>,
+    /// Values that one store has and the other has deleted.
+    deleted: Vec<Arc<Entry>>,
+    /// Their entries that count as deleted unless their store has coverage.
+    outdated: Vec<Write>,
+    their_defaults: HashMap<u64, Write>,
+    /// Marked versions can be ranked only once the births of both stores are known.
+    rivals: Vec<Rival>,
+}
+
+impl Merge {
+    fn new(mine: StoreSummary, theirs: StoreSummary, their_own: Own, tombstone_lifetime: Duration) -> Merge {
+        let newer = mine.own.clone().filter(|own| own.seen >= their_own.seen).unwrap_or(their_own.clone());
+        Merge {
+            my_coverage: coverage_of(&[&mine], tombstone_lifetime, newer.seen),
+            synced: mine.synced_with(&theirs).filter(|_| mine.coverage.rows().is_none()),
+            mine,
+            theirs,
+            their_own,
+            newer,
+            tombstone_lifetime,
+            body: Vec::new(),
+            deleted: Vec::new(),
+            outdated: Vec::new(),
+            their_defaults: HashMap::new(),
+            rivals: Vec::new(),
+        }
+    }
+
+    /// Whether the store of `own` is stale, and `entry` was written before the two stores were last in sync.
+    fn is_outdated(&self, own: Option<&Own>, entry: &Entry) -> bool {
+        own.is_some_and(|own| is_stale(own, &self.newer, self.tombstone_lifetime))
+            && self.synced.is_some_and(|synced| entry.version.stamp.second() <= synced)
+    }
+
+    /// Notes one row of the other store. Returns whether it is an entry that can be copied now.
+    fn read_their_row(&mut self, row: &Write) -> bool {
+        let Write::Entry { key_hash, entry } = row else {
+            self.theirs.index_row(row);
+            return false;
+        };
+        let needs_ranking = |version: Version| Writer::of(version).is_update() || version.is_repeated();
+        match self.mine.entries.remove(key_hash) {
+            Some(version) if version == entry.version => {}
+            // A default may have been set after a delete, so it counts as no version.
+            Some(version) if entry.version.stamp.is_default() && version > entry.version => {
+                self.mine.entries.insert(*key_hash, version);
+                self.their_defaults.insert(*key_hash, row.clone());
+            }
+            held if held.is_none_or(|held| held.stamp.is_default())
+                && self.my_coverage.proves_delete(self.newer.seen, *key_hash, entry) =>
+            {
+                self.deleted.push(Arc::clone(entry));
+            }
+            Some(version) if needs_ranking(version) || needs_ranking(entry.version) => {
+                self.rivals.push(Rival { key_hash: *key_hash, mine: version, theirs: Arc::clone(entry) });
+            }
+            Some(version) => return entry.version > version,
+            None if self.is_outdated(Some(&self.their_own), entry) => self.outdated.push(row.clone()),
+            None => return true,
+        }
+        false
+    }
+
+    /// Removes one row of this store, if it is an entry that the other store has deleted.
+    fn remove_if_deleted(&mut self, row: &Write, their_coverage: &Coverage) {
+        let Write::Entry { key_hash, entry } = row else { return };
+        if !self.mine.entries.contains_key(key_hash) {
+            return;
+        }
+        let their_default = self.their_defaults.get(key_hash);
+        let is_deleted = match self.theirs.coverage.rows() {
+            Some(_) => their_coverage.proves_delete(self.newer.seen, *key_hash, entry),
+            None => their_default.is_none() && self.is_outdated(self.mine.own.as_ref(), entry),
+        };
+        if is_deleted {
+            rows::put(their_default.unwrap_or(&Write::NoEntry { key_hash: *key_hash }), &mut self.body);
+            self.deleted.extend((!entry.tombstone).then(|| Arc::clone(entry)));
+        }
+    }
+
+    /// Replaces this store's coverage by that of both stores.
+    fn put_coverage(&mut self) {
+        if self.mine.coverage.rows().is_none() && self.theirs.coverage.rows().is_none() {
+            return;
+        }
+        let Own { id, seen, .. } = self.newer;
+        let rows =
+            coverage_of(&[&self.mine, &self.theirs], self.tombstone_lifetime, seen).rows(seen.second());
+        rows::put(&Write::Coverage(SavedCoverage { process: id.0, rows }), &mut self.body);
+        for number in &self.mine.coverage.parts {
+            rows::put(&Write::NoCoveragePart(*number), &mut self.body);
+        }
+    }
+}
+
 impl DiskStore {
     /// Copies the rows of `other` that this store lacks. Can be retried after an error. Blocks.
     ///
@@ -110,130 +227,74 @@ impl DiskStore {
         // Every member saves a row that describes itself, so a store without that row has never been used.
         let Some(their_own) = theirs.own.clone() else { return Ok(()) };
         self.read(|rows| rows.iter().for_each(|row| mine.index_row(row)))?;
-        let newer = mine.own.clone().filter(|own| own.seen >= their_own.seen).unwrap_or(their_own.clone());
-        let last_seen = newer.seen;
-        let coverage_of = |stores: &[&StoreSummary]| {
-            let mut coverage = Coverage::new(tombstone_lifetime, last_seen.second());
-            let saved = stores.iter().filter_map(|store| store.coverage.rows()).flatten();
-            saved.for_each(|rows| coverage.merge(last_seen.second(), rows));
-            coverage
-        };
-        let my_coverage = coverage_of(&[&mine]);
-        let synced = mine.synced_with(&theirs).filter(|_| mine.coverage.rows().is_none());
-        let is_outdated = |own: Option<&Own>, entry: &Entry| {
-            own.is_some_and(|own| is_stale(own, &newer, tombstone_lifetime))
-                && synced.is_some_and(|synced| entry.version.stamp.second() <= synced)
-        };
+        let mut merge = Merge::new(mine, theirs, their_own, tombstone_lifetime);
 
-        let (mut body, mut failure) = (Vec::new(), None::<Failure>);
-        let (mut deleted, mut outdated, mut their_defaults) = (Vec::new(), Vec::new(), HashMap::new());
-        // Marked versions can be ranked only once the births of both stores are known.
-        let mut rivals = Vec::new();
-        other.read(|rows| {
-            for row in rows {
-                let Write::Entry { key_hash, entry } = row else {
-                    theirs.index_row(row);
-                    continue;
-                };
-                let needs_ranking =
-                    |version: Version| Writer::of(version).is_update() || version.is_repeated();
-                let is_newer = match mine.entries.remove(key_hash) {
-                    Some(version) if version == entry.version => false,
-                    // A default may have been set after a delete, so it counts as no version.
-                    Some(version) if entry.version.stamp.is_default() && version > entry.version => {
-                        mine.entries.insert(*key_hash, version);
-                        their_defaults.insert(*key_hash, row.clone());
-                        false
-                    }
-                    held if held.is_none_or(|held| held.stamp.is_default())
-                        && my_coverage.proves_delete(last_seen, *key_hash, entry) =>
-                    {
-                        deleted.push(Arc::clone(entry));
-                        false
-                    }
-                    Some(version) if needs_ranking(version) || needs_ranking(entry.version) => {
-                        rivals.push(Rival { key_hash: *key_hash, mine: version, theirs: Arc::clone(entry) });
-                        false
-                    }
-                    Some(version) => entry.version > version,
-                    None if is_outdated(Some(&their_own), entry) => {
-                        outdated.push(row.clone());
-                        false
-                    }
-                    None => true,
-                };
-                if is_newer && failure.is_none() {
-                    rows::put(row, &mut body);
-                }
-                if body.len() >= BATCH_BYTES {
-                    failure = failure.take().or(self.add(&std::mem::take(&mut body)).err());
-                }
-            }
-        })?;
-        let mut ranking = Ranking::new(tombstone_lifetime, false);
-        [mine.births, theirs.births].into_iter().flatten().for_each(|births| ranking.restore(births));
-        self.rank_rivals(rivals, ranking, last_seen, &their_own, &mut body)?;
+        let failure = self.copy_newer_entries(other, &mut merge)?;
+        self.rank_rivals(&mut merge)?;
         // The row of their coverage can follow their entries, so only now is it known which rule applies.
-        if theirs.coverage.rows().is_some() {
-            body.extend(rows::body(&outdated));
+        if merge.theirs.coverage.rows().is_some() {
+            merge.body.extend(rows::body(&merge.outdated));
         }
-        let their_coverage = coverage_of(&[&theirs]);
-        let is_deleted = |key_hash: u64, entry: &Entry| match theirs.coverage.rows() {
-            Some(_) => their_coverage.proves_delete(last_seen, key_hash, entry),
-            None => !their_defaults.contains_key(&key_hash) && is_outdated(mine.own.as_ref(), entry),
-        };
-        // The entries that remain in the summary are those that the other store lacks.
-        if !mine.entries.is_empty() {
-            self.read(|rows| {
-                for row in rows {
-                    if let Write::Entry { key_hash, entry } = row
-                        && mine.entries.contains_key(key_hash)
-                        && is_deleted(*key_hash, entry)
-                    {
-                        let removal = Write::NoEntry { key_hash: *key_hash };
-                        rows::put(their_defaults.get(key_hash).unwrap_or(&removal), &mut body);
-                        deleted.extend((!entry.tombstone).then(|| Arc::clone(entry)));
-                    }
-                }
-            })?;
-        }
-        if !deleted.is_empty() {
-            self.deleted_values += deleted.len() as u64;
-            self.save_discarded(&newer, deleted);
-        }
-        if mine.coverage.rows().is_some() || theirs.coverage.rows().is_some() {
-            let rows = coverage_of(&[&mine, &theirs]).rows(last_seen.second());
-            rows::put(&Write::Coverage(SavedCoverage { process: newer.id.0, rows }), &mut body);
-            mine.coverage
-                .parts
-                .iter()
-                .for_each(|number| rows::put(&Write::NoCoveragePart(*number), &mut body));
-        }
+        self.remove_deleted_entries(&mut merge)?;
+        merge.put_coverage();
+
         // Write the member rows last, atomically with the remaining entries. They decide which store counts
         // as stale, so they must not change before a retry of this merge.
+        let Merge { mine, theirs, their_own, mut body, .. } = merge;
         body.extend(rows::body(&merge_lock_rows(&mine, &theirs)));
         put_members(mine, &theirs, &their_own, &mut body);
         failure.map_or_else(|| self.add(&body), Err).map_err(|failure| failure.at(&at))
     }
 
-    /// Appends the other store's entries that win at the time `wall` to `body`. Saves the values that lose although
-    /// they are newer.
-    fn rank_rivals(
+    /// Reads all of `other`, and copies its newer entries in batches. Returns the first write that failed.
+    fn copy_newer_entries(
         &mut self,
-        rivals: Vec<Rival>,
-        mut ranking: Ranking,
-        wall: Wall,
-        own: &Own,
-        body: &mut Vec<u8>,
-    ) -> Result<(), Error> {
+        other: &mut DiskStore,
+        merge: &mut Merge,
+    ) -> Result<Option<Failure>, Error> {
+        let mut failure = None;
+        other.read(|rows| {
+            for row in rows {
+                if merge.read_their_row(row) && failure.is_none() {
+                    rows::put(row, &mut merge.body);
+                    if merge.body.len() >= BATCH_BYTES {
+                        failure = self.add(&std::mem::take(&mut merge.body)).err();
+                    }
+                }
+            }
+        })?;
+        Ok(failure)
+    }
+
+    /// Removes the entries that the other store has deleted, and saves the deleted values of both stores.
+    fn remove_deleted_entries(&mut self, merge: &mut Merge) -> Result<(), Error> {
+        let their_coverage = coverage_of(&[&merge.theirs], merge.tombstone_lifetime, merge.newer.seen);
+        if !merge.mine.entries.is_empty() {
+            self.read(|rows| rows.iter().for_each(|row| merge.remove_if_deleted(row, &their_coverage)))?;
+        }
+        if !merge.deleted.is_empty() {
+            self.deleted_values += merge.deleted.len() as u64;
+            self.save_discarded(&merge.newer, std::mem::take(&mut merge.deleted));
+        }
+        Ok(())
+    }
+
+    /// Copies the other store's rivals that win. Saves the values that lose although they are newer.
+    fn rank_rivals(&mut self, merge: &mut Merge) -> Result<(), Error> {
+        let mut ranking = Ranking::new(merge.tombstone_lifetime, false);
+        [merge.mine.births, merge.theirs.births]
+            .into_iter()
+            .flatten()
+            .for_each(|births| ranking.restore(births));
+        let rivals = std::mem::take(&mut merge.rivals);
         rivals.iter().for_each(|rival| ranking.observe(rival.mine, rival.theirs.version));
         let (mut discarded, mut replaced) = (Vec::new(), BTreeSet::new());
         for Rival { key_hash, mine, theirs } in rivals {
-            if ranking.compare(wall, theirs.version, mine).is_gt() {
+            if ranking.compare(merge.newer.seen, theirs.version, mine).is_gt() {
                 if mine > theirs.version && !mine.is_repeated() {
                     replaced.insert(key_hash);
                 }
-                rows::put(&Write::Entry { key_hash, entry: theirs }, body);
+                rows::put(&Write::Entry { key_hash, entry: theirs }, &mut merge.body);
             } else if theirs.version > mine && !theirs.version.is_repeated() {
                 discarded.push(theirs);
             }
@@ -250,7 +311,7 @@ impl DiskStore {
         }
         self.discarded_updates += discarded.len() as u64;
         discarded.retain(|entry| !entry.tombstone);
-        self.save_discarded(own, discarded);
+        self.save_discarded(&merge.their_own, discarded);
         Ok(())
     }
 }
