@@ -1,13 +1,13 @@
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { placementOf } from '../../ts/coordination/roster-placement.js'
+import { placementOf } from '../../ts/coordination/roster/placement.js'
 import {
   isRosterRecord,
   type RosterRecord,
   withMember,
   withoutMember,
-} from '../../ts/coordination/roster-record.js'
+} from '../../ts/coordination/roster/record.js'
 import { Cluster, HashRing, type Roster } from '../../ts/index.js'
 import { binding } from '../../ts/native.js'
 import { hostOf, State } from '../../ts/state/state.js'

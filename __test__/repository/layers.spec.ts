@@ -14,7 +14,7 @@ const CALLERS = [
   'cli/doctor.ts',
   'cli/storage.ts',
   'cluster.ts',
-  'coordination/ring.ts',
+  'coordination/ring/index.ts',
   'lifecycle.ts',
   'tools/merkle.ts',
   'tools/phi.ts',

@@ -1,9 +1,14 @@
 import { Fallbacks } from '../../ts/common/fallbacks.js'
 import type { RoundTrips } from '../../ts/common/round-trips.js'
-import { type ClaimCall, type ClaimRequest, Claims, type Verdict } from '../../ts/coordination/claim.js'
-import { ClaimPermits } from '../../ts/coordination/claim-permits.js'
-import { QuorumClaim, type QuorumHost } from '../../ts/coordination/claim-quorum.js'
-import { ClaimVoters } from '../../ts/coordination/claim-voters.js'
+import {
+  type ClaimCall,
+  type ClaimRequest,
+  Claims,
+  type Verdict,
+} from '../../ts/coordination/claim/claims.js'
+import { ClaimPermits } from '../../ts/coordination/claim/permits.js'
+import { QuorumClaim, type QuorumHost } from '../../ts/coordination/claim/quorum.js'
+import { ClaimVoters } from '../../ts/coordination/claim/voters.js'
 import { PeerView } from '../../ts/members/peer-view.js'
 import { Scheduler } from '../support/scheduler.js'
 import { BlockReports } from './block-reports.js'

@@ -4,7 +4,7 @@ import test from 'ava'
 import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { isAnything } from '../../ts/common/shapes.js'
 import type { WaitOptions } from '../../ts/common/wait.js'
-import { ClaimRoutes, type RoutesHost } from '../../ts/coordination/claim-routes.js'
+import { ClaimRoutes, type RoutesHost } from '../../ts/coordination/claim/routes.js'
 import { isConnectionless } from '../../ts/messages/connectionless.js'
 import { Loop } from '../support/virtual-time.js'
 

@@ -1,8 +1,8 @@
 // Seeded property tests of `assign`, and its behaviour at large sizes. The test vectors are in
 // coordination/ring.spec.ts.
 import test from 'ava'
-import { assignKeys } from '../../ts/coordination/ring-assign.js'
-import { RingLookup } from '../../ts/coordination/ring-table.js'
+import { assignKeys } from '../../ts/coordination/ring/assign.js'
+import { RingLookup } from '../../ts/coordination/ring/table.js'
 import { HashRing, type RingMember } from '../../ts/index.js'
 import { seeded, seeds } from '../support/seeded.js'
 

@@ -1,4 +1,4 @@
-import { HashRing } from '../coordination/ring.js'
+import { HashRing } from '../coordination/ring/index.js'
 import type { PeerTable } from './peer-table.js'
 
 const NO_MEMBERS: ReadonlySet<string> = new Set()

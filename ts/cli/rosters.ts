@@ -1,6 +1,6 @@
 import { show } from '../common/check.js'
 import { plain } from '../common/plain.js'
-import { rosterCommand } from '../coordination/roster-command.js'
+import { rosterCommand } from '../coordination/roster/command.js'
 import type { RosterSummary, SharingMember } from '../operation/operator/rosters.js'
 import { CommandFailed } from './args.js'
 import type { Command } from './command.js'

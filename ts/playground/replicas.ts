@@ -1,6 +1,6 @@
 import type { Cluster } from '../cluster.js'
 import { getOrMake } from '../common/maps.js'
-import type { ClusterRing } from '../coordination/ring.js'
+import type { ClusterRing } from '../coordination/ring/index.js'
 import type { Fleet, Node } from './fleet.js'
 import { type KeyRow, type Repair, SAMPLE, type Side, type View } from './model.js'
 import type { PacketEvent } from './wiretap.js'

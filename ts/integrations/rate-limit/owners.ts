@@ -4,7 +4,7 @@ import { getOrMake } from '../../common/maps.js'
 import { isLive } from '../../common/member.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import { performance } from '../../common/timers.js'
-import type { ClusterRing } from '../../coordination/ring.js'
+import type { ClusterRing } from '../../coordination/ring/index.js'
 
 /**
  * Maximum number of members on the hash ring that are tried as a key's owner. Members that are known to run

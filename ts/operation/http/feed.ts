@@ -1,7 +1,7 @@
 import { attempt } from '../../common/errors.js'
 import type { LogLine } from '../../common/log.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
-import type { ClusterRing } from '../../coordination/ring.js'
+import type { ClusterRing } from '../../coordination/ring/index.js'
 import { internalsOf, limitReporterOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
 import { styleOf } from '../../options/gossip.js'

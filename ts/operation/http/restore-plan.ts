@@ -8,8 +8,8 @@ import { CounterTotal, FLOOR_KEY, PERIOD_MS } from '../../common/counter-layout.
 import { attempt } from '../../common/errors.js'
 import { isNumber, isRecord, isString, listOf, recordOf } from '../../common/shapes.js'
 import { epochMs } from '../../common/timers.js'
-import { isRosterRecord } from '../../coordination/roster-record.js'
-import { ROSTERS_NAMESPACE } from '../../coordination/rosters.js'
+import { isRosterRecord } from '../../coordination/roster/record.js'
+import { ROSTERS_NAMESPACE } from '../../coordination/roster/rosters.js'
 import { type CounterEntry, parseStored, type RestoreResult } from './backup-format.js'
 
 /** Expiry times that are this close count as equal, because each restore rounds them. */

@@ -1,10 +1,19 @@
 // The state value of a roster, and the changes that atomic updates make to it.
 
 import { randomInt } from 'node:crypto'
-import { show } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
-import { flagForShell } from '../common/plain.js'
-import { either, isCount, isNumber, isString, listOf, oneOf, optional, recordOf } from '../common/shapes.js'
+import { show } from '../../common/check.js'
+import { HearsayError } from '../../common/errors.js'
+import { flagForShell } from '../../common/plain.js'
+import {
+  either,
+  isCount,
+  isNumber,
+  isString,
+  listOf,
+  oneOf,
+  optional,
+  recordOf,
+} from '../../common/shapes.js'
 
 export const WEIGHT_MAX = 1_000
 const MEMBERS_MAX = 1_000

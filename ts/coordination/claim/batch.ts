@@ -1,7 +1,7 @@
-import { codeOf } from '../common/errors.js'
-import { getOrMake } from '../common/maps.js'
-import { setImmediate } from '../common/timers.js'
-import type { ClaimRequest, Verdict } from './claim.js'
+import { codeOf } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
+import { setImmediate } from '../../common/timers.js'
+import type { ClaimRequest, Verdict } from './claims.js'
 
 /** Maximum claim requests in one message. */
 const REQUESTS_PER_MESSAGE_MAX = 256

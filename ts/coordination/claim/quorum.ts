@@ -1,5 +1,7 @@
-import { linkedAbortController } from '../common/abort.js'
-import { codeOf, HearsayError, throwIfAborted } from '../common/errors.js'
+import { linkedAbortController } from '../../common/abort.js'
+import { codeOf, HearsayError, throwIfAborted } from '../../common/errors.js'
+import type { Held } from '../lock.js'
+import type { Voter } from '../voters.js'
 import {
   type ClaimCall,
   type ClaimRequest,
@@ -9,10 +11,8 @@ import {
   REQUEST_TIMEOUT_MS,
   undecidedError,
   type Verdict,
-} from './claim.js'
-import type { ClaimPermits } from './claim-permits.js'
-import type { Held } from './lock.js'
-import type { Voter } from './voters.js'
+} from './claims.js'
+import type { ClaimPermits } from './permits.js'
 
 /** How often a call that waits for its key's lock checks whether another call has won the key. */
 const POLL_INTERVAL_MS = 100

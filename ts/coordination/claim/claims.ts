@@ -1,6 +1,6 @@
-import { linkedAbortController } from '../common/abort.js'
-import { Backoff } from '../common/backoff.js'
-import { BoundedMap } from '../common/bounded.js'
+import { linkedAbortController } from '../../common/abort.js'
+import { Backoff } from '../../common/backoff.js'
+import { BoundedMap } from '../../common/bounded.js'
 import {
   codeOf,
   fromNative,
@@ -8,12 +8,12 @@ import {
   stoppedError,
   throwIfAborted,
   untilAborted,
-} from '../common/errors.js'
-import type { Fallbacks } from '../common/fallbacks.js'
-import type { LimitReached } from '../common/reached-limits.js'
-import type { RoundTrips } from '../common/round-trips.js'
-import { ClaimPermits } from './claim-permits.js'
-import { RING_VOTER_COUNT } from './claim-voters.js'
+} from '../../common/errors.js'
+import type { Fallbacks } from '../../common/fallbacks.js'
+import type { LimitReached } from '../../common/reached-limits.js'
+import type { RoundTrips } from '../../common/round-trips.js'
+import { ClaimPermits } from './permits.js'
+import { RING_VOTER_COUNT } from './voters.js'
 
 /** First delay before a claim is retried. It doubles up to the maximum. */
 const RETRY_DELAY_MS = 20

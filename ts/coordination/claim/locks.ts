@@ -1,12 +1,12 @@
-import { codeOf, HearsayError, messageOf } from '../common/errors.js'
-import { CLAIM_SPACE } from '../common/lock-names.js'
-import { reasonOf } from '../common/reasons.js'
-import { performance, sleep } from '../common/timers.js'
-import { outsideTrace } from '../common/untraced.js'
-import type { HealthProbe } from '../internals.js'
-import { splitClaimKey, undecidedError } from './claim.js'
-import type { ClaimLock } from './claim-quorum.js'
-import type { Locks } from './lock.js'
+import { codeOf, HearsayError, messageOf } from '../../common/errors.js'
+import { CLAIM_SPACE } from '../../common/lock-names.js'
+import { reasonOf } from '../../common/reasons.js'
+import { performance, sleep } from '../../common/timers.js'
+import { outsideTrace } from '../../common/untraced.js'
+import type { HealthProbe } from '../../internals.js'
+import type { Locks } from '../lock.js'
+import { splitClaimKey, undecidedError } from './claims.js'
+import type { ClaimLock } from './quorum.js'
 
 /**
  * Claims count as stopped if a free lock takes longer. It equals their default timeout, because a shorter

@@ -1,10 +1,10 @@
 // The health problems of the rosters that a member has opened.
-import { show } from '../common/check.js'
-import { messageOf } from '../common/errors.js'
-import type { HealthProbe } from '../internals.js'
-import { STUCK_AFTER_ABORT_MS } from './leader-runs.js'
-import type { Roster } from './roster.js'
-import { rosterCommand } from './roster-command.js'
+import { show } from '../../common/check.js'
+import { messageOf } from '../../common/errors.js'
+import type { HealthProbe } from '../../internals.js'
+import { STUCK_AFTER_ABORT_MS } from '../leader-runs.js'
+import { rosterCommand } from './command.js'
+import type { Roster } from './index.js'
 
 /** Maximum members of one roster that a health problem names. */
 const LISTED_MEMBERS_MAX = 10

@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events'
-import type { NativeEvent } from '../addon/packed.js'
+import type { NativeEvent } from '../../addon/packed.js'
 import {
   above,
   argument,
@@ -13,15 +13,15 @@ import {
   warnOnce,
   wrong,
   wrongArgument,
-} from '../common/check.js'
-import { bindListeners } from '../common/context.js'
-import { attempt, callAddon, fromNative } from '../common/errors.js'
-import { filterTags, hasTags, type Member } from '../common/member.js'
-import { TAGS_IN_FILTER_HINT } from '../members/filter.js'
-import { binding, type NativeRing, type RingEntry } from '../native.js'
-import { assignKeys, readKeys } from './ring-assign.js'
-import type { HashRingOptions, RingChange, RingMember, RingOptions } from './ring-options.js'
-import { RingLookup } from './ring-table.js'
+} from '../../common/check.js'
+import { bindListeners } from '../../common/context.js'
+import { attempt, callAddon, fromNative } from '../../common/errors.js'
+import { filterTags, hasTags, type Member } from '../../common/member.js'
+import { TAGS_IN_FILTER_HINT } from '../../members/filter.js'
+import { binding, type NativeRing, type RingEntry } from '../../native.js'
+import { assignKeys, readKeys } from './assign.js'
+import type { HashRingOptions, RingChange, RingMember, RingOptions } from './options.js'
+import { RingLookup } from './table.js'
 
 /** `owners` looks up at most this many nodes in TypeScript. For more, a call into the addon is faster. */
 const JS_LOOKUP_OWNERS_MAX = 16

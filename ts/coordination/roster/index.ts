@@ -13,17 +13,17 @@ import {
   object,
   show,
   wrongArgument,
-} from '../common/check.js'
-import { bindListeners } from '../common/context.js'
-import { attempt, codeOf, fromNative, HearsayError, throwLater } from '../common/errors.js'
-import type { Member } from '../common/member.js'
-import { DELAY_MAX_MS, performance, sleep } from '../common/timers.js'
-import { signal, type Wait, type WaitOptions } from '../common/wait.js'
-import { hostOf, type State } from '../state/state.js'
-import type { StateChange } from '../state/watchers.js'
-import { directoryId, savedDirectoryId } from './roster-directory.js'
-import { listRosterMembers, type RosterMember } from './roster-members.js'
-import { type Placement, placementOf } from './roster-placement.js'
+} from '../../common/check.js'
+import { bindListeners } from '../../common/context.js'
+import { attempt, codeOf, fromNative, HearsayError, throwLater } from '../../common/errors.js'
+import type { Member } from '../../common/member.js'
+import { DELAY_MAX_MS, performance, sleep } from '../../common/timers.js'
+import { signal, type Wait, type WaitOptions } from '../../common/wait.js'
+import { hostOf, type State } from '../../state/state.js'
+import type { StateChange } from '../../state/watchers.js'
+import { directoryId, savedDirectoryId } from './directory.js'
+import { listRosterMembers, type RosterMember } from './members.js'
+import { type Placement, placementOf } from './placement.js'
 import {
   EMPTY_RECORD,
   findEntry,
@@ -34,8 +34,8 @@ import {
   withMember,
   withoutMember,
   withoutRemovedName,
-} from './roster-record.js'
-import { RosterStep, type RunningAttempt } from './roster-step.js'
+} from './record.js'
+import { RosterStep, type RunningAttempt } from './step.js'
 
 export type { RosterMember }
 

@@ -1,4 +1,4 @@
-import type { RosterRecord } from './roster-record.js'
+import type { RosterRecord } from './record.js'
 
 /** A member of a roster. */
 export interface RosterMember {

@@ -1,4 +1,4 @@
-import { flagForShell } from '../common/plain.js'
+import { flagForShell } from '../../common/plain.js'
 
 /** Returns the shell command that shows a roster, or that removes one of its members. */
 export function rosterCommand(roster: string, change?: { remove: string }): string {

@@ -1,10 +1,10 @@
-import { BoundedMap } from '../common/bounded.js'
-import type { RoundTrips } from '../common/round-trips.js'
-import type { Shape } from '../common/shapes.js'
-import { performance } from '../common/timers.js'
-import type { WaitOptions } from '../common/wait.js'
-import { connectionless } from '../messages/connectionless.js'
-import type { Inbound } from '../messages/inbound.js'
+import { BoundedMap } from '../../common/bounded.js'
+import type { RoundTrips } from '../../common/round-trips.js'
+import type { Shape } from '../../common/shapes.js'
+import { performance } from '../../common/timers.js'
+import type { WaitOptions } from '../../common/wait.js'
+import { connectionless } from '../../messages/connectionless.js'
+import type { Inbound } from '../../messages/inbound.js'
 
 /** A request whose stream stalls is repeated as a datagram after 500 ms, so its answer takes longer than this. */
 const SLOW_ANSWER_MS = 400

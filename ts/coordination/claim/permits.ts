@@ -1,5 +1,5 @@
-import { untilAborted } from '../common/errors.js'
-import { Semaphore } from '../common/semaphore.js'
+import { untilAborted } from '../../common/errors.js'
+import { Semaphore } from '../../common/semaphore.js'
 
 /**
  * Maximum claims that one member has in progress. Thousands of concurrent claims would advance in lockstep.
