@@ -3,16 +3,9 @@ import { drain } from './addon/drain.js'
 import { MemberEvent, type NativeEvent, readMember } from './addon/packed.js'
 import { offAbort, onAbort } from './common/abort.js'
 import { handOverFinally, handOversOf } from './common/attached.js'
-import {
-  AbortError,
-  attempt,
-  callAddon,
-  type Deferred,
-  deferred,
-  HearsayError,
-  stoppedError,
-} from './common/errors.js'
+import { AbortError, attempt, callAddon, HearsayError, stoppedError } from './common/errors.js'
 import type { Member } from './common/member.js'
+import { type Deferred, deferred } from './common/promises.js'
 import { BULK_TRIPS } from './common/round-trips.js'
 import { IS_NODE } from './common/runtime.js'
 import { performance, setImmediate } from './common/timers.js'

@@ -1,5 +1,5 @@
 import test, { type ExecutionContext } from 'ava'
-import { deferred } from '../../ts/common/errors.js'
+import { deferred } from '../../ts/common/promises.js'
 import { type Host, World } from '../simulation/cache-model.js'
 
 const KEYS = Array.from({ length: 30 }, (_, i) => `k${i}`)

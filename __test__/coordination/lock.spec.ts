@@ -1,7 +1,7 @@
 import { getEventListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { untilAborted } from '../../ts/common/errors.js'
+import { untilAborted } from '../../ts/common/promises.js'
 import { type LeadHost, lead } from '../../ts/coordination/lead.js'
 import { type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Cluster, type Held } from '../../ts/index.js'

@@ -1,7 +1,7 @@
 // Session changes that race on different servers.
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import { deferred } from '../../ts/common/errors.js'
+import { deferred } from '../../ts/common/promises.js'
 import type { Cluster } from '../../ts/index.js'
 import { type Sessions, sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { hostOf } from '../../ts/state/state.js'

@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { deferred } from '../../ts/common/errors.js'
+import { deferred } from '../../ts/common/promises.js'
 import type { Caller, Cluster } from '../../ts/index.js'
 import { Inbound } from '../../ts/messages/inbound.js'
 import { createSteadyCluster, PATIENT } from '../support/steady.js'

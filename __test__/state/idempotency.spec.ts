@@ -2,7 +2,7 @@
 import { createHash, randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import test from 'ava'
-import { deferred } from '../../ts/common/errors.js'
+import { deferred } from '../../ts/common/promises.js'
 import type { Cluster } from '../../ts/index.js'
 import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'

@@ -2,7 +2,7 @@
 import { strictEqual } from 'node:assert'
 import { promisify } from 'node:util'
 import { Aedes } from 'aedes'
-import { deferred } from '../../ts/common/errors.js'
+import { deferred } from '../../ts/common/promises.js'
 import { need } from '../messaging/kinds/need.mjs'
 import { cache, counters, HearsayPersistence, HearsaySessions } from './library.js'
 import type { Contender, Resources, Task } from './measure.js'

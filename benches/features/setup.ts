@@ -1,6 +1,6 @@
 import type { Redis } from 'ioredis'
 import { makeSteady } from '../../__test__/support/steady.js'
-import { deferred } from '../../ts/common/errors.js'
+import { deferred } from '../../ts/common/promises.js'
 import type { Cluster } from '../../ts/index.js'
 import { need } from '../messaging/kinds/need.mjs'
 import { startServer } from '../servers.mjs'

@@ -1,6 +1,6 @@
 import type { Clock } from '../common/clock.js'
-import { type Deferred, deferred } from '../common/errors.js'
 import { classifyFailure, isUnanswered } from '../common/peer-failure.js'
+import { type Deferred, deferred } from '../common/promises.js'
 import { GrantedLoad, type Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { type Entry, entryToValue } from './store.js'

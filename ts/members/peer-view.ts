@@ -1,4 +1,4 @@
-import { type Deferred, deferred } from '../common/errors.js'
+import { type Deferred, deferred } from '../common/promises.js'
 import {
   type AvoidingFeature,
   type BlockReport,

@@ -1,4 +1,5 @@
-import { type Deferred, deferred, HearsayError, untilAborted } from '../common/errors.js'
+import { HearsayError } from '../common/errors.js'
+import { type Deferred, deferred, untilAborted } from '../common/promises.js'
 import { after, clearInterval, setInterval } from '../common/timers.js'
 
 /**

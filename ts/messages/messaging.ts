@@ -1,6 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { rejectOptions } from '../common/check.js'
-import { deferred } from '../common/errors.js'
+import { deferred } from '../common/promises.js'
 import type {
   AnswerOf,
   BareQueryOf,

@@ -1,15 +1,9 @@
 import { MemberEvent, type NativeEvent, readMembers } from '../addon/packed.js'
 import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { checkName } from '../common/check.js'
-import {
-  callAddon,
-  codeOf,
-  copyWithCurrentStack,
-  type Deferred,
-  stoppedError,
-  traced,
-} from '../common/errors.js'
+import { callAddon, codeOf, copyWithCurrentStack, stoppedError, traced } from '../common/errors.js'
 import type { Outcome } from '../common/latencies.js'
+import type { Deferred } from '../common/promises.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import type { Telemetry } from '../common/telemetry.js'
 import { performance } from '../common/timers.js'

@@ -1,4 +1,5 @@
-import { callAddon, deferred, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
+import { callAddon, HearsayError, throwIfAborted } from '../common/errors.js'
+import { deferred, untilAborted } from '../common/promises.js'
 import { binding } from '../native.js'
 import type { ClusterOptions } from '../options/options.js'
 import { checkSimulation } from './simulation.js'

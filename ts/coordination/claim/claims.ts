@@ -1,15 +1,9 @@
 import { linkedAbortController } from '../../common/abort.js'
 import { Backoff } from '../../common/backoff.js'
 import { BoundedMap } from '../../common/bounded.js'
-import {
-  codeOf,
-  fromNative,
-  HearsayError,
-  stoppedError,
-  throwIfAborted,
-  untilAborted,
-} from '../../common/errors.js'
+import { codeOf, fromNative, HearsayError, stoppedError, throwIfAborted } from '../../common/errors.js'
 import type { Fallbacks } from '../../common/fallbacks.js'
+import { untilAborted } from '../../common/promises.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { ClaimPermits } from './permits.js'

@@ -1,4 +1,4 @@
-import { untilAborted } from '../../common/errors.js'
+import { untilAborted } from '../../common/promises.js'
 import { Semaphore } from '../../common/semaphore.js'
 
 /**

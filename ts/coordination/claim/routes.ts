@@ -1,5 +1,6 @@
-import { codeOf, deferred } from '../../common/errors.js'
+import { codeOf } from '../../common/errors.js'
 import { classifyFailure, type PeerFailure } from '../../common/peer-failure.js'
+import { deferred } from '../../common/promises.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything, isCount, isString, recordOf, type Shape, tupleOf } from '../../common/shapes.js'
 import { after } from '../../common/timers.js'

@@ -1,5 +1,5 @@
-import { type Deferred, deferred } from '../../common/errors.js'
 import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
+import { type Deferred, deferred } from '../../common/promises.js'
 import { isString, listOf } from '../../common/shapes.js'
 import { performance, setImmediate } from '../../common/timers.js'
 import type { Inbound } from '../../messages/inbound.js'

@@ -7,9 +7,9 @@
 // `docs/protocol/failure-detection.md#known-limits` has the cases in which it still serves an old session.
 
 import type { AnyCluster } from '../../../any-cluster.js'
-import { deferred } from '../../../common/errors.js'
 import type { Member } from '../../../common/member.js'
 import { classifyFailure, isAbsent } from '../../../common/peer-failure.js'
+import { deferred } from '../../../common/promises.js'
 import { maySkip, type Responsiveness } from '../../../common/responsiveness.js'
 import { after, afterPendingReads, setImmediate } from '../../../common/timers.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../../internals.js'
