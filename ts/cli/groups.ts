@@ -5,7 +5,7 @@ export const COMMAND_GROUPS: readonly (readonly [title: string, load: () => Prom
   [
     ['See how it works', async () => (await import('./playground.js')).playgroundCommands],
     ['Run a member', async () => (await import('./agent.js')).agentCommands],
-    ['Inspect the cluster', async () => (await import('./members.js')).memberCommands],
+    ['Inspect the cluster', async () => (await import('./inspect.js')).inspectCommands],
     ['Find the cause of an incident', async () => (await import('./diagnose.js')).diagnoseCommands],
     ['Shared state', async () => (await import('./state.js')).stateCommands],
     ['Namespaces and counters', async () => (await import('./exposed.js')).exposedCommands],

@@ -1,17 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../common/errors.js'
-import { LEVELS } from '../common/log.js'
 import type { Member } from '../common/member.js'
 import { formatUtc, plain } from '../common/plain.js'
-import { bytes } from '../common/units.js'
 import { forceLeaveAdvice, PHI_OVERDUE } from '../health/force-leave.js'
-import type { Health } from '../health/health.js'
 import type { DescribedMember as Shown } from '../operation/http/members.js'
 import { CommandFailed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
-import { jobs } from './jobs.js'
-import { rosters } from './rosters.js'
-import { type Cell, paint, show, type Tone, table } from './text.js'
+import { type Cell, paint, type Tone, table } from './text.js'
 
 const LIVENESS_TONES: Readonly<Record<Member['liveness'], Tone>> = {
   alive: 'good',
@@ -123,7 +118,7 @@ function deadMemberAdvice(members: readonly Shown[]): string {
   ].join('\n')
 }
 
-const members: Command = {
+export const members: Command = {
   name: 'members',
   usage: '[--status STATE] [--tag KEY=REGEX] [--detailed]',
   summary: 'lists the members, as seen by the queried member',
@@ -204,7 +199,7 @@ async function watchAsLines(context: Context): Promise<void> {
   }
 }
 
-const watch: Command = {
+export const watchMembers: Command = {
   name: 'watch members',
   usage: '[--status STATE] [--tag KEY=REGEX] [--detailed]',
   summary: 'lists the members and each change, until Ctrl-C',
@@ -216,125 +211,3 @@ const watch: Command = {
     throw new CommandFailed('the member has stopped')
   },
 }
-
-const health: Command = {
-  name: 'health',
-  summary: 'lists the problems of the member and how to fix them; exit code 1 if it is not healthy',
-  details:
-    'The worst problem comes first. Warnings leave the member healthy. For slow calls, run hearsay slow.',
-  async run({ client, colour, output }) {
-    const found = await client.request<Health>('v1/health')
-    let text = found.healthy ? paint('healthy', 'good', colour) : paint('not healthy', 'bad', colour)
-    text += found.ready ? '\n' : ', and not ready: it has not joined, or has not received the state\n'
-    // The first line stays as it is, because scripts compare it.
-    if (found.healthy && found.problems.length > 0)
-      text += 'Warnings, which do not make this member unhealthy:\n'
-    for (const { code, severity, message, remedy } of found.problems) {
-      text += `${paint(code, severity === 'error' ? 'bad' : 'warn', colour)}: ${plain(message)}\n`
-      text += `  ${paint(plain(remedy), 'soft', colour)}\n`
-    }
-    output(found, text)
-    if (!found.healthy) throw new CommandFailed('')
-  },
-}
-
-/** The answer of `/v1/info`. */
-interface InfoResponse extends Member {
-  readonly version: string
-  readonly node: string
-  readonly pid: number
-  readonly uptimeSeconds: number
-  readonly root: string
-  readonly health: Health
-  readonly metrics: Readonly<Record<string, Readonly<Record<string, number>>>>
-}
-
-const info: Command = {
-  name: 'info',
-  summary: 'shows statistics of the member',
-  async run(context) {
-    const found = await context.client.request<InfoResponse>('v1/info')
-    if (context.json) return context.printJson(found)
-    const { metrics } = found
-    const { members: seen = {}, traffic = {}, socket = {}, store = {}, clock = {}, detector = {} } = metrics
-    const tags = Object.entries(found.tags).map(([key, value]) => `${key}=${value}`)
-    const dropped = Object.entries(metrics.dropped ?? {}).filter(([, count]) => count > 0)
-    const passed = (way: 'Sent' | 'Received'): string => {
-      const total = bytes((socket[`datagramBytes${way}`] ?? 0) + (socket[`frameBytes${way}`] ?? 0))
-      return `${total} in ${traffic[`datagrams${way}`]} datagrams, ${traffic[`frames${way}`]} frames and the streams of messages`
-    }
-    const rows: [string, string][] = [
-      ['name', found.name],
-      ['address', found.address],
-      ['tags', tags.join(' ') || 'none'],
-      [
-        'version',
-        `hearsay ${found.version}, Node.js ${found.node}, process ${found.pid}, up ${found.uptimeSeconds} s`,
-      ],
-      ['healthy', found.health.healthy ? 'yes' : `no: ${found.health.reasons.join('; ')}`],
-      ['members', `${seen.alive} alive, ${seen.suspect} suspect, ${seen.dead} dead, ${seen.left} left`],
-      [
-        'state',
-        `${store.keys} ${store.keys === 1 ? 'key' : 'keys'}, ${bytes(store.bytes ?? 0)}, ${store.tombstones} tombstones, hash ${found.root.slice(0, 16)}`,
-      ],
-      ['sent', passed('Sent')],
-      ['received', passed('Received')],
-      ['dropped', dropped.map(([cause, count]) => `${count} ${cause}`).join(', ') || 'nothing'],
-      [
-        'detector',
-        `${detector.suspicions} suspected, of which ${detector.refutations} refuted it; ${detector.deaths} declared dead, of which ${detector.revived} came back`,
-      ],
-      ['clock', `${clock.offMs} ms offset from the other members`],
-    ]
-    for (const [name, text] of rows)
-      context.print(`${paint(name.padEnd(10), 'soft', context.colour)}${plain(text)}\n`)
-  },
-}
-
-const LEVEL_TONES: Readonly<Record<string, Tone>> = {
-  debug: 'soft',
-  info: 'good',
-  warn: 'warn',
-  error: 'bad',
-}
-
-/** Formats a log line for a terminal. */
-export function formatLogLine(
-  { at, level, message, fields }: { at: number; level: string; message: string; fields: object },
-  colour: boolean,
-): string {
-  const facts = Object.entries(fields).map(
-    ([name, value]) => `${paint(`${name}=`, 'soft', colour)}${show(value)}`,
-  )
-  // Include the date, because replayed lines may be from an earlier day.
-  const time = new Date(at).toISOString()
-  return `${paint(time, 'soft', colour)} ${paint(level.padEnd(5), LEVEL_TONES[level], colour)} ${[plain(message), ...facts].join(' ')}\n`
-}
-
-const monitor: Command = {
-  name: 'monitor',
-  usage: '[--log-level LEVEL]',
-  summary: 'follows the log of the member until Ctrl-C',
-  options: {
-    'log-level': {
-      value: 'LEVEL',
-      help: 'minimum level: debug (default), info, warn, error',
-    },
-  },
-  async run(context) {
-    const least = LEVELS.indexOf(context.args.text('log-level') ?? 'debug')
-    if (least < 0) throw new UsageError(`--log-level must be one of ${LEVELS.join(', ')}`)
-    const stream = context.client.stream('v1/events', { query: [['log', '']] })
-    for await (const { type, data } of stream) {
-      // Print only log lines. Cluster events would be duplicates, because each is also logged.
-      if (type !== 'log' || LEVELS.indexOf(String(data.level)) < least) continue
-      context.output(
-        data,
-        formatLogLine(data as unknown as Parameters<typeof formatLogLine>[0], context.colour),
-      )
-    }
-    throw new CommandFailed('the member has stopped')
-  },
-}
-
-export const memberCommands: readonly Command[] = [members, watch, jobs, rosters, info, health, monitor]
