@@ -27,7 +27,8 @@ import { binding, type NativeCluster } from './native.js'
 import type { Metrics } from './operation/metrics/metrics.js'
 import type { OperatedCluster } from './operation/operated.js'
 import { serveOperators } from './operation/operator/attach.js'
-import { type CheckedOptions, nativeOptions, startFailure } from './options/check.js'
+import { nativeOptions, startFailure } from './options/addon.js'
+import type { CheckedOptions } from './options/check.js'
 import { warnOfMistakes } from './options/mistakes.js'
 
 /** The default timeout of each phase of `leave` on a LAN. */

@@ -1,5 +1,6 @@
 import test from 'ava'
-import { checkClusterOptions, nativeOptions } from '../../ts/options/check.js'
+import { nativeOptions } from '../../ts/options/addon.js'
+import { checkClusterOptions } from '../../ts/options/check.js'
 
 /** The gossip settings that the engine gets for these options, as alternating names and values. */
 function settingsOf(gossip: object): string[] {

@@ -5,7 +5,8 @@ import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
 import { checkMemberFilter, tags } from '../../ts/common/member.js'
 import { checkWait } from '../../ts/common/wait.js'
 import { Cluster } from '../../ts/index.js'
-import { checkClusterOptions, isLoopback, nativeOptions, seedList } from '../../ts/options/check.js'
+import { nativeOptions } from '../../ts/options/addon.js'
+import { checkClusterOptions, isLoopback, seedList } from '../../ts/options/check.js'
 import { PhiAccrualDetector } from '../../ts/tools/phi.js'
 
 type Any = Parameters<typeof checkClusterOptions>[0]

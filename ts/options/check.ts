@@ -2,7 +2,6 @@ import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import { types } from 'node:util'
-import type { PlainEvent } from '../addon/events.js'
 import {
   above,
   boolean,
@@ -18,13 +17,10 @@ import {
   wrong,
 } from '../common/check.js'
 import { type Codec, codec } from '../common/codec.js'
-import { fromNative, type HearsayError } from '../common/errors.js'
 import { LEVELS, type Logger } from '../common/log.js'
 import { tags } from '../common/member.js'
-import { withReason } from '../common/reasons.js'
 import { signal } from '../common/wait.js'
-import type { StartOptions } from '../native.js'
-import { consistentGossip, engineGossip } from './gossip.js'
+import { consistentGossip } from './gossip.js'
 import type { ClusterOptions, PhiModel } from './options.js'
 
 /** Hints for option names that users guess or know from other libraries. Each completes "did you mean". */
@@ -360,55 +356,7 @@ export function checkClusterOptions(options: ClusterOptions | undefined, path: s
   }
 }
 
-type StartFailed = Extract<PlainEvent, { type: 'startFailed' }>
-
-/**
- * Builds the error for a start that failed in the addon. The message begins with the responsible option, if
- * there is one.
- */
-export function startFailure({ code, message, option, isDirectoryLocked }: StartFailed): HearsayError {
-  // The message for an invalid option already begins with its name.
-  const isInvalid = code === 'ERR_HEARSAY_OPTION'
-  const prefix = option === '' || isInvalid ? '' : `${option}: `
-  const error = fromNative(Object.assign(new Error(prefix + message), { code }))
-  if (isInvalid) return withReason(error, { is: 'invalid-option', path: option })
-  return isDirectoryLocked ? withReason(error, { is: 'directory-locked' }) : error
-}
-
 /** Whether only this machine can reach a member with this bind address. */
 export function isLoopback(bind: string): boolean {
   return /^(?:127\.\d+\.\d+\.\d+|localhost|\[::1\]):\d+$/.test(bind)
-}
-
-/** Formats an option's value for `Config::set` in Rust. */
-const textOf = (value: unknown): string =>
-  typeof value === 'object' && value !== null ? Object.values(value).join(' ') : String(value)
-
-/** The checked options in the form that the addon takes. */
-export function nativeOptions(options: CheckedOptions): StartOptions {
-  const { name, cluster, bind, advertise, profile, seeds, tags, keys, storage, givenName, ...others } =
-    options
-  const { codec, logger, signal, waitsForState, extendsLeases, ...settings } = others
-  if (settings.gossip !== undefined) settings.gossip = engineGossip(settings.gossip)
-  // `bytesPerSecondMax`, if set, is also the default limit for messages.
-  const messageBytesPerSecondMax = settings.bandwidth?.bytesPerSecondMax
-  if (messageBytesPerSecondMax !== undefined)
-    settings.bandwidth = { messageBytesPerSecondMax, ...settings.bandwidth }
-  return {
-    name,
-    cluster,
-    bind,
-    profile,
-    ...(extendsLeases ? { extendsLeases } : {}),
-    ...(advertise === undefined ? {} : { advertise }),
-    ...(storage === undefined ? {} : { storagePath: storage.path }),
-    ...(typeof seeds === 'function' ? { seeds: [], seedsFollow: true } : { seeds }),
-    tags: Object.entries(tags).flat(),
-    keys,
-    settings: Object.entries(settings).flatMap(([group, value]) =>
-      typeof value === 'object'
-        ? Object.entries(value).flatMap(([option, one]) => [`${group}.${option}`, textOf(one)])
-        : [group, textOf(value)],
-    ),
-  }
 }

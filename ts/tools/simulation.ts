@@ -1,7 +1,8 @@
 import { type Check, integer, number, object, oneOf, wrong } from '../common/check.js'
 import { signal } from '../common/wait.js'
 import type { SimulationSettings, StartOptions } from '../native.js'
-import { checkClusterOptions, nativeOptions } from '../options/check.js'
+import { nativeOptions } from '../options/addon.js'
+import { checkClusterOptions } from '../options/check.js'
 import type { ClusterOptions } from '../options/options.js'
 
 // Validation of the options of `simulate`.
