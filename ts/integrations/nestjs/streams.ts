@@ -3,10 +3,7 @@ import { isCount } from '../../common/shapes.js'
 import { Inbound } from '../../messages/inbound.js'
 import { shared } from '../common/shared.js'
 import { values } from '../common/values.js'
-
-/** Topics on which a client polls for an observable's next value, and cancels the observable. */
-export const NEXT_TOPIC = 'next'
-export const CANCEL_TOPIC = 'end'
+import { CANCEL_TOPIC, NEXT_TOPIC } from './wire.js'
 
 /** One server's open observables, by stream ID. */
 export interface StreamOwner {
