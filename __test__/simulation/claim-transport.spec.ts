@@ -4,7 +4,8 @@ import test from 'ava'
 import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { isAnything } from '../../ts/common/shapes.js'
 import type { WaitOptions } from '../../ts/common/wait.js'
-import { ClaimRoutes, type RoutesHost } from '../../ts/coordination/claim/routes.js'
+import { ClaimRequests } from '../../ts/coordination/claim/requests.js'
+import { PeerRoutes, type RoutesHost } from '../../ts/coordination/peer-routes/index.js'
 import { isConnectionless } from '../../ts/messages/connectionless.js'
 import { Loop } from '../support/virtual-time.js'
 
@@ -23,10 +24,10 @@ async function countStreamRequests(
     return new Promise((resolve) => loop.at(latencyMs(member, way, loop.time / 1_000), () => resolve('yes')))
   }
   const inbound = { request } as unknown as RoutesHost['inbound']
-  const routes = new ClaimRoutes({ inbound, roundTrips: NO_DELAY, probe: undefined, relays: () => [] })
+  const routes = new PeerRoutes({ name: 'self', inbound, roundTrips: NO_DELAY, relays: () => [] })
+  const requests = new ClaimRequests(routes, inbound)
   for (let second = 0; second < seconds; second++) {
-    for (const member of Object.keys(counts))
-      void routes.request(member, {}, isAnything, { timeoutMs: 5_000 })
+    for (const member of Object.keys(counts)) void requests.send(member, {}, isAnything, { timeoutMs: 5_000 })
     await loop.run(1_000)
   }
   return counts

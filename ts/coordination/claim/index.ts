@@ -14,6 +14,7 @@ import type { Messaging } from '../../messages/messaging.js'
 import type { NativeCluster } from '../../native.js'
 import type { State } from '../../state/state.js'
 import { checkKey, type Locks } from '../lock.js'
+import { type PeerRoutes, ROUTED_TOPIC } from '../peer-routes/index.js'
 import type { ClusterRing } from '../ring/index.js'
 import { listVoters } from '../voters.js'
 import { ClaimBatcher } from './batch.js'
@@ -21,7 +22,7 @@ import { type ClaimRequest, Claims, type ClaimsHost, type Verdict } from './clai
 import { ClaimLocks } from './locks.js'
 import { ClaimPermits } from './permits.js'
 import { QuorumClaim, type QuorumHost } from './quorum.js'
-import { CLAIM_TOPIC, ClaimRoutes } from './routes.js'
+import { ClaimRequests } from './requests.js'
 import { ClaimVoters } from './voters.js'
 
 const claimOptions = object({
@@ -68,6 +69,8 @@ export interface ClaimOptions extends WaitOptions {
 /** The parts of a cluster that claims need. */
 export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fallbacks' | 'limitReached'> {
   view: PeerView
+  /** @internal */
+  routes: PeerRoutes
   locks: Locks
   /** Called when `jobs-stopped` begins or is resolved. */
   healthChanged(): void
@@ -83,8 +86,6 @@ export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fa
 
 /** Implements `claim` for one cluster and its namespaces. */
 export class Claiming {
-  /** @internal Carries the requests about claims, and the probes of {@link PeerView}. */
-  readonly routes: ClaimRoutes
   /** @internal The locks of the claims that need a quorum. */
   readonly locks: ClaimLocks
   readonly #parts: ClaimParts
@@ -96,20 +97,12 @@ export class Claiming {
   constructor(parts: ClaimParts) {
     this.#parts = parts
     this.#inbound = new Inbound(parts.namespace)
-    this.routes = new ClaimRoutes({
-      inbound: this.#inbound,
-      roundTrips: parts.roundTrips,
-      probe: { ask: 'wants', key: '', id: `${parts.name} /0` } satisfies ClaimRequest,
-      relays: () =>
-        (attempt(() => readMembers(parts.native().members())) ?? [])
-          .filter((member) => isLive(member) && member.name !== parts.name)
-          .map(({ name }) => name),
-    })
+    const requests = new ClaimRequests(parts.routes, this.#inbound)
     this.#batcher = new ClaimBatcher((member, request, timeoutMs) =>
-      this.routes.request(member, request, listOf(isVerdict), { timeoutMs }),
+      requests.send(member, request, listOf(isVerdict), { timeoutMs }),
     )
     this.locks = new ClaimLocks(parts.locks, parts.name, parts.healthChanged)
-    const host = createClaimsHost(parts, this.#inbound, this.routes, this.#batcher)
+    const host = createClaimsHost(parts, this.#inbound, requests, this.#batcher)
     this.#host = {
       ...host,
       lockPermits: new ClaimPermits(host.later),
@@ -126,8 +119,8 @@ export class Claiming {
     callAddon(this.#parts.native(), (native) => native.shortenTombstones(this.#parts.namespace.name))
     const answer = (request: unknown): Promise<Verdict> | Verdict =>
       this.#inbound.accepts(request, isClaimRequest) ? this.#claims.answer(request) : 'later'
-    this.routes.serve()
-    this.#inbound.respond(CLAIM_TOPIC, isAnything, (request) =>
+    this.#parts.routes.serve()
+    this.#inbound.respond(ROUTED_TOPIC, isAnything, (request) =>
       Array.isArray(request) ? Promise.all(request.map(answer)) : answer(request),
     )
   }
@@ -170,7 +163,7 @@ export class Claiming {
 function createClaimsHost(
   parts: ClaimParts,
   inbound: Inbound,
-  routes: ClaimRoutes,
+  requests: ClaimRequests,
   batcher: ClaimBatcher,
 ): ClaimsHost {
   const { name, namespace, roundTrips, fallbacks, limitReached, view } = parts
@@ -226,7 +219,7 @@ function createClaimsHost(
       if (request.ask !== 'claim') return probes.until(member, batcher.request(member, request, timeoutMs))
       // Send a `claim` request on its own. Its answer waits for other members' votes, and would delay a whole
       // batch.
-      const answer = routes.request(member, request, isVerdict, { timeoutMs, signal })
+      const answer = requests.send(member, request, isVerdict, { timeoutMs, signal })
       return probes.until(member, answer)
     },
     silent: () => new Set([...probes.names(), ...view.reports().keys()]).size,

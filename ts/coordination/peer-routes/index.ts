@@ -1,16 +1,19 @@
 import { codeOf } from '../../common/errors.js'
-import { classifyFailure, type PeerFailure } from '../../common/peer-failure.js'
+import { classifyFailure } from '../../common/peer-failure.js'
 import { deferred } from '../../common/promises.js'
 import type { RoundTrips } from '../../common/round-trips.js'
-import { isAnything, isCount, isString, recordOf, type Shape, tupleOf } from '../../common/shapes.js'
+import { isAnything, isCount, isString, recordOf, tupleOf } from '../../common/shapes.js'
 import { after } from '../../common/timers.js'
 import { PROBE_TRIPS } from '../../members/probes.js'
 import type { Inbound } from '../../messages/inbound.js'
-import { ClaimTransport } from './transport.js'
+import type { ClaimRequest } from '../claim/claims.js'
+import { PeerTransport } from './transport.js'
 
-/** Topic of the requests that members send each other about claims. */
-export const CLAIM_TOPIC = 'claim'
-/** Topic on which a member asks a third member (the relay) to forward a request about a claim. */
+/** The reserved namespace of both topics. */
+export const ROUTED_NAMESPACE = 'claims'
+/** Topic of all routed requests. `Claiming` answers them, and so also the probes. */
+export const ROUTED_TOPIC = 'claim'
+/** Topic on which a member asks a third member (the relay) to forward a request. */
 const RELAY_TOPIC = 'claim-relay'
 /**
  * Timeout of one probe, which tests whether a member is reachable. A pending probe keeps the process alive.
@@ -22,13 +25,8 @@ const REROUTE_DELAY_MS = 1_000
 const RELAYS_PER_PROBE = 3
 /** Maximum time for which a relay waits for an answer. */
 const RELAY_TIMEOUT_MAX_MS = 20_000
-/**
- * Errors that do not count against a relay, because a request that is too large or whose timeout is short
- * fails on every route.
- */
-const CALLER_ERRORS: readonly PeerFailure[] = ['too-large', 'timeout']
 
-interface RequestOptions {
+export interface RequestOptions {
   timeoutMs: number
   signal?: AbortSignal | undefined
 }
@@ -41,34 +39,37 @@ interface RelayedRequest {
 
 const isRelayedRequest = recordOf<RelayedRequest>({ to: isString, request: isAnything, timeoutMs: isCount })
 
-/** What {@link ClaimRoutes} needs of its cluster. */
+/** What {@link PeerRoutes} needs of its cluster. */
 export interface RoutesHost {
+  /** The name of this member. */
+  name: string
+  /** Carries the requests, in {@link ROUTED_NAMESPACE}. */
   inbound: Inbound
   roundTrips: RoundTrips
-  /** The payload of a probe: a claim request that changes nothing. */
-  probe: unknown
   /** The other live members; none if this member has stopped. */
   relays(): string[]
 }
 
 /**
- * Sends requests about claims. While the direct link to a member is down, a third member relays them (`C8`).
- * Otherwise the two ends of a failed link would exclude each other, and disagree with all other members about
- * who owns each key.
+ * Probes silent members for every feature, and keeps a working route to each: the direct link, or a relay
+ * while that link is down.
  */
-export class ClaimRoutes {
+export class PeerRoutes {
+  /** Called when a member's route is set. `relay` is undefined for the direct link. */
+  onReroute: ((member: string, relay: string | undefined) => void) | undefined
+  /** The payload of a probe: a request about a claim that changes nothing. */
+  readonly #probeRequest: unknown
   readonly #host: RoutesHost
-  readonly #transport: ClaimTransport
+  readonly #transport: PeerTransport
   /** The relay for each member whose direct link is down. */
   readonly #relays = new Map<string, string>()
   /** Members whose direct link is being probed while a relay is in use. */
   readonly #rechecking = new Set<string>()
-  /** Requests in flight. Those on a route that turns out to be down are rejected. */
-  readonly #inFlight = new Set<{ member: string; relay: string | undefined; reject(error: Error): void }>()
 
   constructor(host: RoutesHost) {
     this.#host = host
-    this.#transport = new ClaimTransport(host.inbound, host.roundTrips)
+    this.#probeRequest = { ask: 'wants', key: '', id: `${host.name} /0` } satisfies ClaimRequest
+    this.#transport = new PeerTransport(host.inbound, host.roundTrips)
   }
 
   /** Forwards the requests of other members. A relay always sends directly, so that no request can loop. */
@@ -78,36 +79,18 @@ export class ClaimRoutes {
       const options = { timeoutMs: Math.min(timeoutMs, RELAY_TIMEOUT_MAX_MS) }
       // Return a failure as a value. If this responder threw, this member's health would report it as
       // failing.
-      return inbound.request(to, CLAIM_TOPIC, request, isAnything, options).then(
+      return inbound.request(to, ROUTED_TOPIC, request, isAnything, options).then(
         (answer) => [true, answer],
         (error) => [false, codeOf(error) ?? ''],
       )
     })
   }
 
-  /**
-   * Sends a request directly or through the member's relay. Rejects as `cluster.request` does, and also if
-   * that route turns out to be down.
-   */
-  async request<T>(member: string, request: unknown, shape: Shape<T>, options: RequestOptions): Promise<T> {
+  /** Returns the member's relay, and probes the direct link meanwhile. Undefined if the direct link is in use. */
+  chooseRelay(member: string): string | undefined {
     const relay = this.#relays.get(member)
     if (relay !== undefined) this.#recheckDirectLink(member)
-    const { promise, reject } = deferred<never>()
-    const entry = { member, relay, reject }
-    this.#inFlight.add(entry)
-    try {
-      const answer = await Promise.race([this.#send(member, relay, request, options), promise])
-      if (!shape(answer)) throw this.#host.inbound.drop()
-      return answer
-    } catch (error) {
-      // Stop using the relay, unless the request was aborted, was too large or timed out. Probes detect a
-      // relay that does not answer at all.
-      const isCallersFault = options.signal?.aborted || CALLER_ERRORS.includes(classifyFailure(error))
-      if (!isCallersFault) this.#dropRelay(member, relay)
-      throw error
-    } finally {
-      this.#inFlight.delete(entry)
-    }
+    return relay
   }
 
   /**
@@ -135,7 +118,7 @@ export class ClaimRoutes {
     this.#probeVia(member, current).then(
       () => settle(true),
       (error) => {
-        this.#dropRelay(member, current)
+        this.dropRelay(member, current)
         settle(current === undefined && classifyFailure(error) !== 'timeout')
       },
     )
@@ -160,18 +143,15 @@ export class ClaimRoutes {
     return Array.from({ length: RELAYS_PER_PROBE }, pick).flat()
   }
 
-  #dropRelay(member: string, relay: string | undefined): void {
+  /** Returns to the direct link, if `relay` is still the route to the member. */
+  dropRelay(member: string, relay: string | undefined): void {
     if (relay !== undefined && this.#relays.get(member) === relay) this.#reroute(member, undefined)
   }
 
   #reroute(member: string, relay: string | undefined): void {
     if (relay === undefined) this.#relays.delete(member)
     else this.#relays.set(member, relay)
-    // Reject the requests on the old route, so that their callers start new attempts. Resending a request
-    // would make the key's owner decide the same attempt twice.
-    for (const entry of this.#inFlight) {
-      if (entry.member === member && entry.relay !== relay) entry.reject(new Error(`no route to ${member}`))
-    }
+    this.onReroute?.(member, relay)
   }
 
   /** Stops using the relay once the direct link works again, or the member is gone. */
@@ -186,17 +166,18 @@ export class ClaimRoutes {
 
   #probeVia(member: string, relay: string | undefined): Promise<unknown> {
     const timeoutMs = this.#host.roundTrips.timeoutMs(PROBE_TIMEOUT_MS, { trips: PROBE_TRIPS })
-    return this.#send(member, relay, this.#host.probe, { timeoutMs })
+    return this.send(member, relay, this.#probeRequest, { timeoutMs })
   }
 
-  async #send(
+  /** Sends a request through `relay`, or directly without one. Rejects as `cluster.request` does. */
+  async send(
     to: string,
     relay: string | undefined,
     request: unknown,
     options: RequestOptions,
   ): Promise<unknown> {
     const { inbound } = this.#host
-    if (relay === undefined) return this.#transport.request(to, CLAIM_TOPIC, request, isAnything, options)
+    if (relay === undefined) return this.#transport.request(to, ROUTED_TOPIC, request, isAnything, options)
     const relayed: RelayedRequest = { to, request, timeoutMs: options.timeoutMs }
     const shape = tupleOf<[unknown, unknown]>(isAnything, isAnything)
     const [isAnswered, answer] = await inbound.request(relay, RELAY_TOPIC, relayed, shape, options)

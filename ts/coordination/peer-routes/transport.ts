@@ -14,12 +14,12 @@ const DATAGRAM_PERIOD_MS = 60_000
 const SLOW_MEMBERS_MAX = 1_024
 
 /**
- * Sends requests about claims to a peer, and prefers datagrams for one that has answered slowly. A claim makes
+ * Sends requests over the direct link, and prefers datagrams for a peer that has answered slowly. A claim makes
  * five requests in a row, so one member without TCP would otherwise delay every claim by seconds.
  *
  * A wrong guess is harmless: a request that gets no answer by datagram uses the stream after all.
  */
-export class ClaimTransport {
+export class PeerTransport {
   readonly #inbound: Pick<Inbound, 'request'>
   readonly #roundTrips: RoundTrips
   readonly #datagramsUntil = new BoundedMap<string, number>(SLOW_MEMBERS_MAX)
