@@ -2,7 +2,7 @@ import { closeSync } from 'node:fs'
 import { drain } from './addon/drain.js'
 import { MemberEvent, type NativeEvent, readMember } from './addon/packed.js'
 import { offAbort, onAbort } from './common/abort.js'
-import { handOverFinally, handOversOf } from './common/attached.js'
+import { dataHandoversOf, handOverDataFinally } from './common/attached.js'
 import { AbortError, attempt, callAddon, HearsayError, stoppedError } from './common/errors.js'
 import type { Member } from './common/member.js'
 import { type Deferred, deferred } from './common/promises.js'
@@ -64,7 +64,7 @@ export class Lifecycle implements ComponentHost {
    * Settles when caches and rate limits have been handed over to other members, and the functions that hold
    * locks have returned. Concurrent calls of `leave` all wait for this one promise.
    */
-  #handingOver: Promise<unknown> | undefined
+  #preparingLeave: Promise<unknown> | undefined
   #self: Member | undefined
   #lastMetrics: Metrics | undefined
 
@@ -197,10 +197,11 @@ export class Lifecycle implements ComponentHost {
   async leave(chosenMs: number | undefined): Promise<void> {
     const phaseMs = chosenMs ?? roundTripsOf(this.#cluster).timeoutMs(LEAVE_TIMEOUT_MS, { trips: BULK_TRIPS })
     const { claiming, joining, locks, waiters } = this.components
-    const hasWork = this.#handingOver !== undefined || handOversOf(this.#cluster).length > 0 || locks.haveWork
+    const hasWork =
+      this.#preparingLeave !== undefined || dataHandoversOf(this.#cluster).length > 0 || locks.haveWork
     if (this.#phase === 'running' && (hasWork || shouldPostponeLeave(this, this.#voterDeadline(phaseMs)))) {
-      this.#handingOver ??= this.#handOver(phaseMs)
-      await this.#handingOver
+      this.#preparingLeave ??= this.#prepareLeave(phaseMs)
+      await this.#preparingLeave
     }
     if (this.#phase === 'running') {
       const timeoutMs = phaseMs + this.#unusedShutdownMs
@@ -232,7 +233,7 @@ export class Lifecycle implements ComponentHost {
   }
 
   /** Waits for the functions that hold locks and for another voter, and transfers caches and rate limits. */
-  async #handOver(phaseMs: number): Promise<void> {
+  async #prepareLeave(phaseMs: number): Promise<void> {
     const { locks } = this.components
     // Wait for long jobs first, because data that changes after its transfer would be lost.
     if (this.#unusedShutdownMs > 0) {
@@ -245,7 +246,7 @@ export class Lifecycle implements ComponentHost {
     const timeoutMs = phaseMs + this.#unusedShutdownMs
     await Promise.all([
       locks.stepDown(stoppedError(), timeoutMs),
-      handOverFinally(this.#cluster, timeoutMs),
+      handOverDataFinally(this.#cluster, timeoutMs),
       postponeLeave(this, this.#voterDeadline(phaseMs)),
     ])
   }

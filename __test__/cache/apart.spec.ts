@@ -158,7 +158,7 @@ async function groupOfThree() {
   steps.length = 0
   const meet = (others: number): Reply => {
     hasMet = true
-    const { digests } = peers.roster
+    const { digests } = peers.nameSnapshot
     return peers.handshakes.handleHello('apart', { ...known('apart', []), ask: 'hello', digests, others })
   }
   return { peers, steps, meet }

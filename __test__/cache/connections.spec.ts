@@ -1,6 +1,6 @@
 import test from 'ava'
 import { cache } from '../../ts/cache/index.js'
-import { Roster } from '../../ts/cache/roster.js'
+import { NameSnapshot } from '../../ts/cache/name-snapshot.js'
 import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
 
@@ -27,25 +27,25 @@ test('opening a cache does not connect the members, even if their names exceed a
   t.true(streams < pairs / 2, `${streams} streams`)
 })
 
-test('packed names are restored exactly, however the two rosters differ', (t) => {
+test('packed names are restored exactly, however the two snapshots differ', (t) => {
   const names = namesOf(300, 20)
-  const peers = [...names.filter((_, i) => i % 3 > 0), 'in no roster']
-  const sender = new Roster(names)
+  const peers = [...names.filter((_, i) => i % 3 > 0), 'in no snapshot']
+  const sender = new NameSnapshot(names)
   for (const others of [names, names.slice(5), [...names, 'new'], names.slice(0, 3), namesOf(300, 21)]) {
-    const receiver = new Roster(others)
+    const receiver = new NameSnapshot(others)
     t.deepEqual(receiver.unpack(sender.pack(peers, receiver.digests)).toSorted(), peers.toSorted())
   }
 })
 
 test('the peers of 1,000 members fit in a datagram while one member joins', (t) => {
   const names = namesOf(1_000, 23)
-  const packed = new Roster(names.slice(1)).pack(names, new Roster(names).digests)
+  const packed = new NameSnapshot(names.slice(1)).pack(names, new NameSnapshot(names).digests)
   t.true(JSON.stringify(packed).length < 900)
 })
 
 test('truncated bits are rejected', (t) => {
   const names = namesOf(100, 20)
-  const roster = new Roster(names)
-  const { bits = '' } = roster.pack(names, roster.digests)
-  t.throws(() => roster.unpack({ names: [], bits: bits.slice(0, 8) }))
+  const snapshot = new NameSnapshot(names)
+  const { bits = '' } = snapshot.pack(names, snapshot.digests)
+  t.throws(() => snapshot.unpack({ names: [], bits: bits.slice(0, 8) }))
 })

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { HandOver } from '../../ts/cache/handover.js'
+import { CacheHandover } from '../../ts/cache/handover.js'
 import { Memory } from '../../ts/cache/memory.js'
 import type { Peers } from '../../ts/cache/peers.js'
 import type { Put } from '../../ts/cache/wire.js'
@@ -114,7 +114,7 @@ test.serial('the handover skips values that are deleted while they are queued', 
       },
     },
   }
-  await new HandOver(clock, memory, peers as unknown as Peers, () => {}).leave(60_000)
+  await new CacheHandover(clock, memory, peers as unknown as Peers, () => {}).leave(60_000)
   t.deepEqual(sent, KEYS.slice(0, 50))
 })
 

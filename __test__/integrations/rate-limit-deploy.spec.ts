@@ -1,5 +1,5 @@
 import test from 'ava'
-import { beforeLeaving, handOversOf } from '../../ts/common/attached.js'
+import { beforeLeaving, dataHandoversOf } from '../../ts/common/attached.js'
 import type { Cluster } from '../../ts/index.js'
 import { type CountRequest, Counts } from '../../ts/integrations/rate-limit/counts.js'
 import type { TransferredCount } from '../../ts/integrations/rate-limit/wire.js'
@@ -210,7 +210,7 @@ test.serial('refunds through another server survive a shutdown that hands over t
     await limiters[1]?.consume(key, 5)
     await (n % 2 === 0 ? limiters[2]?.reward(key, 4) : limiters[2]?.set(key, 1, 600))
   }
-  await Promise.all(handOversOf(owner).map((handOver) => handOver(PATIENT.timeoutMs, false)))
+  await Promise.all(dataHandoversOf(owner).map((handOver) => handOver(PATIENT.timeoutMs, false)))
   for (const key of KEYS) await stores[2]?.decrement(key)
   await owner.leave(PATIENT)
   await untilMemberCount(tc.clusters.slice(1), 2)
@@ -255,7 +255,7 @@ test.serial('a limiter that starts during a slow shutdown is told of it', async 
   await using tc = await createPatientCluster(1)
   const [leaver] = tc.clusters as [Cluster]
   await storeOf(leaver).increment('key')
-  await Promise.all(handOversOf(leaver).map((handOver) => handOver(PATIENT.timeoutMs, false)))
+  await Promise.all(dataHandoversOf(leaver).map((handOver) => handOver(PATIENT.timeoutMs, false)))
   const joiner = await tc.add()
   await leaver.broadcast('earlier notices have arrived').reached(PATIENT)
   let notice: unknown

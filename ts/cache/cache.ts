@@ -44,7 +44,7 @@ import {
 } from './check.js'
 import { type Batch, Deletes } from './deletes.js'
 import { encodeValue, MissHandler } from './finder.js'
-import { HandOver } from './handover.js'
+import { CacheHandover } from './handover.js'
 import { Lists } from './lists.js'
 import { Memory } from './memory.js'
 import { Owner } from './owner.js'
@@ -99,7 +99,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   readonly #missHandler: MissHandler
   readonly #deletes: Deletes
   readonly #lists: Lists
-  readonly #handOver: HandOver
+  readonly #handover: CacheHandover
   readonly #cleanups: (() => void)[] = []
   readonly #view: Responsiveness
   #lastPauseCheckAt: number
@@ -152,14 +152,16 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
         this.#memory.open()
         this.#owner.startOwning(ttlMs)
       },
-      arrived: (name) => this.#handOver.arrived(name),
+      arrived: (name) => this.#handover.arrived(name),
     })
     this.#owner = new Owner(clock, this.#memory, this.#peers)
     const times = { ttlMs, staleMs, missingMs, loadMs }
     this.#missHandler = new MissHandler(clock, this.#memory, this.#peers, this.#owner, times)
     this.#deletes = new Deletes(clock, this.#memory, this.#peers)
     this.#lists = new Lists(clock, this.#memory.own, limitReporterOf(cluster))
-    this.#handOver = new HandOver(clock, this.#memory, this.#peers, () => this.#checkForPause(clock.now()))
+    this.#handover = new CacheHandover(clock, this.#memory, this.#peers, () =>
+      this.#checkForPause(clock.now()),
+    )
     const tick = (): void => {
       const now = clock.now()
       this.#checkForPause(now)
@@ -355,11 +357,11 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   }
 
   handOverNow(timeoutMs: number): void {
-    this.#handOver.leaveNow(timeoutMs)
+    this.#handover.leaveNow(timeoutMs)
   }
 
   handOver(timeoutMs: number): Promise<void> {
-    return this.#handOver.leave(timeoutMs)
+    return this.#handover.leave(timeoutMs)
   }
 
   #answerRequest(from: string, request: CacheRequest): Reply | Promise<Reply> {
@@ -412,7 +414,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
         // Store the transferred values even if this member is leaving, so that it can forward them. Only a
         // sender that is leaving itself would send them elsewhere.
         this.#owner.take(request.puts)
-        if (this.#handOver.isLeaving) return { is: 'leaving' }
+        if (this.#handover.isLeaving) return { is: 'leaving' }
         if (!this.#memory.isOpen) return { is: 'again' }
         break
       case 'hello':

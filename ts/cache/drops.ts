@@ -64,7 +64,7 @@ export class DropLog {
 
   /** Logs a delete. `by` has the sender's process id and sequence number, if the sender included them. */
   record({ keys, prefixes = [], tags, all }: Drop, now: number, by?: Stamp): void {
-    // A delete without a sequence number counts as infinitely new, so no transferred value can claim to be
+    // A delete without a sequence number counts as infinitely new, so no transferred value can pass as
     // newer.
     const seen = [{ run: by?.run ?? '', number: by?.number ?? Number.POSITIVE_INFINITY, at: now }] as const
     if (all) this.#recordLogKey(CLEAR_LOG_KEY, seen)

@@ -43,7 +43,7 @@ const hasKeysLeft = ({ keys, next }: KeysForOwner): boolean => next < keys.lengt
  * Transfers cached values when their ownership moves: to a member that joins, or to the remaining members
  * when this one leaves.
  */
-export class HandOver {
+export class CacheHandover {
   /** Whether this member has begun to leave. */
   isLeaving = false
   readonly #clock: Clock

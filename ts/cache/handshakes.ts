@@ -161,7 +161,7 @@ export class Handshakes {
     { run, isSettled, others, digests, episode, isRepeat }: CacheRequest & { ask: 'hello' },
   ): Reply {
     const isNew = this.#peers.instances.get(name) !== run
-    const names = this.#peers.roster.pack(this.#peers.instances.keys(), digests)
+    const names = this.#peers.nameSnapshot.pack(this.#peers.instances.keys(), digests)
     const reply = { is: 'known' as const, ...names, ...this.#introduction() }
     this.#peers.addPeer(name, run)
     this.#peers.skipped.recordReset(run, episode)
@@ -338,16 +338,16 @@ export class Handshakes {
           return undefined
         }
         const timeoutMs = this.#peers.roundTrips.timeoutMs(lanMs, { member: name, trips: 5 })
-        const roster = this.#peers.roster
+        const snapshot = this.#peers.nameSnapshot
         const isRepeat = this.#peers.instances.get(name) === member.id
-        const hello = { ask: 'hello' as const, digests: roster.digests, isRepeat, ...this.#introduction() }
+        const hello = { ask: 'hello' as const, digests: snapshot.digests, isRepeat, ...this.#introduction() }
         const reply = await this.#peers.skipped.unlessSkipped(
           name,
           this.#requests.request(name, hello, timeoutMs),
         )
         if (reply === undefined) continue
         if (reply.is !== 'known') return undefined
-        const names = new Set(this.#requests.inbound.decode(() => roster.unpack(reply)))
+        const names = new Set(this.#requests.inbound.decode(() => snapshot.unpack(reply)))
         // The peer is not new if its own handshake arrived meanwhile, which has already cleared this cache.
         const isNew = this.#peers.instances.get(name) !== reply.run
         this.#peers.addPeer(name, reply.run)

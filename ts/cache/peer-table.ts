@@ -1,6 +1,6 @@
 import type { AvoidingFeature, Responsiveness } from '../common/responsiveness.js'
 import type { RoundTrips } from '../common/round-trips.js'
-import type { Roster } from './roster.js'
+import type { NameSnapshot } from './name-snapshot.js'
 import type { SkippedMembers } from './skipped.js'
 import type { Drop, Stamp } from './wire.js'
 
@@ -12,7 +12,7 @@ export interface PeerTable {
   readonly view: Responsiveness
   readonly feature: AvoidingFeature
   readonly skipped: SkippedMembers
-  readonly roster: Roster
+  readonly nameSnapshot: NameSnapshot
   readonly hasEnded: boolean
   episode: number
   addPeer(name: string, run: string): void

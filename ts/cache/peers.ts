@@ -7,11 +7,11 @@ import { fallbacksOf, responsivenessOf, roundTripsOf } from '../internals.js'
 import { type PeerFeed, peerFeedOf } from '../members/peer-feed.js'
 import type { Namespace } from '../namespace.js'
 import { Handshakes } from './handshakes.js'
+import { NameSnapshot } from './name-snapshot.js'
 import { Ownership } from './ownership.js'
 import type { PeersHost, PeerTable } from './peer-table.js'
 import { Repair } from './repair.js'
 import { PeerRequests } from './requests.js'
-import { Roster } from './roster.js'
 import { SkippedMembers } from './skipped.js'
 import type { CacheCluster } from './types.js'
 import type { Put, Puts, Stamp } from './wire.js'
@@ -43,7 +43,7 @@ export class Peers implements PeerTable {
   readonly #syncWaiters: (() => void)[] = []
   readonly #feed: PeerFeed
   /** The names of all live members, with or without this cache; undefined after they have changed. */
-  #cachedRoster: Roster | undefined
+  #cachedNameSnapshot: NameSnapshot | undefined
   readonly #stopFollowing: () => void
   #lastSequence = 0
   /** The highest sequence number of a delete or write received from each peer process. */
@@ -95,7 +95,7 @@ export class Peers implements PeerTable {
   }
 
   #handleListChange(name: string): void {
-    this.#cachedRoster = undefined
+    this.#cachedNameSnapshot = undefined
     this.requests.blocked.forget(name)
   }
 
@@ -180,9 +180,9 @@ export class Peers implements PeerTable {
     this.#host.arrived(name)
   }
 
-  get roster(): Roster {
-    this.#cachedRoster ??= new Roster(new Set([this.me, ...this.#feed.names()]))
-    return this.#cachedRoster
+  get nameSnapshot(): NameSnapshot {
+    this.#cachedNameSnapshot ??= new NameSnapshot(new Set([this.me, ...this.#feed.names()]))
+    return this.#cachedNameSnapshot
   }
 
   end(): void {

@@ -1,5 +1,5 @@
 import { HearsayError } from '../common/errors.js'
-import type { PackedNames } from './roster.js'
+import type { PackedNames } from './name-snapshot.js'
 
 /** A value as it is sent between members. */
 export interface Value {
@@ -96,7 +96,7 @@ export type CacheRequest =
   /** Hands values over to their new owner. */
   | ({ ask: 'take' } & Puts)
   /**
-   * The handshake: the sender has this cache, and must receive deletes. `digests` are those of its `Roster`.
+   * The handshake: the sender has this cache, and must receive deletes. `digests` are those of its `NameSnapshot`.
    * `isRepeat` means that the receiver already is the sender's peer.
    */
   | ({ ask: 'hello'; digests?: string | undefined; isRepeat?: boolean | undefined } & Introduction)

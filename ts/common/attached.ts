@@ -1,4 +1,4 @@
-import { type AttachedCache, type HandOver, internalsOf } from '../internals.js'
+import { type AttachedCache, type DataHandover, internalsOf } from '../internals.js'
 
 /**
  * @internal Registers a cache with its cluster, and returns a function that unregisters it. Cache names are
@@ -14,29 +14,29 @@ export function attach(cluster: object, part: AttachedCache): () => void {
 export const attachedCaches = (cluster: object): AttachedCache[] => [...internalsOf(cluster).caches.values()]
 
 /** @internal Registers a callback that `leave` awaits before the member leaves. */
-export function beforeLeaving(cluster: object, handOver: HandOver): void {
+export function beforeLeaving(cluster: object, handOver: DataHandover): void {
   internalsOf(cluster).handOvers.push(handOver)
 }
 
 /**
- * @internal Returns the callbacks that `leave` awaits: first each cache's hand-over, then the callbacks that
+ * @internal Returns the callbacks that `leave` awaits: first each cache's handover, then the callbacks that
  * were registered with {@link beforeLeaving}.
  */
-export const handOversOf = (cluster: object): HandOver[] => [
+export const dataHandoversOf = (cluster: object): DataHandover[] => [
   ...attachedCaches(cluster).map((part) => part.handOver.bind(part)),
   ...internalsOf(cluster).handOvers,
 ]
 
 /** @internal Hands data over while the application still works, unless the final handover has begun. */
-export function handOverEarly(cluster: object, timeoutMs: number): void {
+export function handOverDataEarly(cluster: object, timeoutMs: number): void {
   internalsOf(cluster).firstHandOver ??= Promise.all(
-    handOversOf(cluster).map((handOver) => handOver(timeoutMs, false)),
+    dataHandoversOf(cluster).map((handOver) => handOver(timeoutMs, false)),
   )
 }
 
 /** @internal Hands over all data that an early handover has not, for at most `timeoutMs`. */
-export function handOverFinally(cluster: object, timeoutMs: number): Promise<unknown> {
-  const done = Promise.all(handOversOf(cluster).map((handOver) => handOver(timeoutMs, true)))
+export function handOverDataFinally(cluster: object, timeoutMs: number): Promise<unknown> {
+  const done = Promise.all(dataHandoversOf(cluster).map((handOver) => handOver(timeoutMs, true)))
   internalsOf(cluster).firstHandOver ??= done
   return done
 }

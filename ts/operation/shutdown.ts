@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events'
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http'
 import { Server as NetServer } from 'node:net'
 import { nativeOf } from '../addon/natives.js'
-import { handOverEarly } from '../common/attached.js'
+import { handOverDataEarly } from '../common/attached.js'
 import { type Check, integer, object, wrong } from '../common/check.js'
 import { attempt, codeOf } from '../common/errors.js'
 import { DRAINING_TAG } from '../common/member.js'
@@ -102,7 +102,7 @@ const WEBSOCKET_CLOSE_TIMEOUT_MS = 1_000
  * If running work holds up the shutdown for this long, the member hands over its data without waiting further.
  * The process manager may kill it before `timeoutMs`, as Docker does by default.
  */
-const EARLY_HANDOVER_DELAY_MS = 500
+const EARLY_DATA_HANDOVER_DELAY_MS = 500
 
 /** How often the idle connections of a closed server are dropped. */
 const IDLE_SWEEP_INTERVAL_MS = 100
@@ -273,9 +273,9 @@ export function shutDown(
     await sleep(delayMs)
     const startedAt = performance.now()
     const deadline = startedAt + timeoutMs
-    const early = after(EARLY_HANDOVER_DELAY_MS, () => {
+    const early = after(EARLY_DATA_HANDOVER_DELAY_MS, () => {
       const leftMs = Math.floor(deadline - performance.now())
-      if (leftMs > 0) handOverEarly(cluster, leftMs)
+      if (leftMs > 0) handOverDataEarly(cluster, leftMs)
     })
     void internals.stopped?.then(() => early.cancel())
     internals.isClosing = true

@@ -143,7 +143,7 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#peers = peerFeedOf(cluster)
     this.#peers.follow({
       up: ({ name, id }, isBack) => {
-        this.#dropStaleEntries(name)
+        this.#dropEntriesOfExitedProcess(name)
         if (isBack) this.#refetchList(name, id)
         else void this.#fetchListOnce(name, id)
       },
@@ -298,7 +298,7 @@ export class ClusterPresence<M> implements Presence<M> {
    */
   #acceptInstance(name: string, run: string): boolean {
     if (!this.#peers.isLive(name, run)) return false
-    this.#dropStaleEntries(name)
+    this.#dropEntriesOfExitedProcess(name)
     this.#instances.set(name, run)
     return true
   }
@@ -306,7 +306,7 @@ export class ClusterPresence<M> implements Presence<M> {
   #handleGone(name: string, run: string): void {
     this.#cursors.delete(name)
     if (this.#fetches.get(name)?.run === run) this.#fetches.delete(name)
-    this.#dropStaleEntries(name)
+    this.#dropEntriesOfExitedProcess(name)
   }
 
   /**
@@ -314,7 +314,7 @@ export class ClusterPresence<M> implements Presence<M> {
    * always the process whose exit was just reported: after two quick restarts, the second process may have
    * exited without sending anything.
    */
-  #dropStaleEntries(name: string): void {
+  #dropEntriesOfExitedProcess(name: string): void {
     const run = this.#instances.get(name)
     if (run === undefined || this.#peers.isLive(name, run)) return
     this.#instances.delete(name)

@@ -36,7 +36,7 @@ export const LOCATE_TOPIC = 'locate'
 /** Topic on which a server announces restores, and checks that no other has restored a handed-over session. */
 export const RESTORED_TOPIC = 'restored'
 /** Topic on which a server queries which versions have been restored. Unlike a check, that cancels no attempt. */
-export const STALE_TOPIC = 'stale'
+export const SUPERSEDED_TOPIC = 'stale'
 /** Topic on which a server requests the packets that it lacks. */
 export const COPY_TOPIC = 'copy'
 /** Topic for handovers and copies of packets. */
@@ -116,7 +116,7 @@ export class RecoveryHub {
     this.#hub.members.recordFallback(member)
   }
 
-  /** Returns the poller that all namespaces share for `LOCATE_TOPIC`, `RESTORED_TOPIC` or `STALE_TOPIC`. */
+  /** Returns the poller that all namespaces share for `LOCATE_TOPIC`, `RESTORED_TOPIC` or `SUPERSEDED_TOPIC`. */
   pollerOf(topic: string, timeoutMs: number): Poller {
     const create = (): Poller =>
       new Poller({
@@ -188,7 +188,7 @@ export class RecoveryHub {
       }),
       answerPolls(LOCATE_TOPIC, (recovery, pid) => recovery.has(pid)),
       answerPolls(RESTORED_TOPIC, (recovery, version) => recovery.checkRestored(version)),
-      answerPolls(STALE_TOPIC, (recovery, version) => recovery.isRestored(version)),
+      answerPolls(SUPERSEDED_TOPIC, (recovery, version) => recovery.isRestored(version)),
       this.inbound.respond(COPY_TOPIC, isCopyRequest, ({ namespace, to, after }, { from }) => {
         const adapter = this.#hub.adapters.of(namespace).find(({ announcement }) => announcement[1] === to)
         return adapter?.recovery?.sendCopies(from, after) ?? false

@@ -1,13 +1,13 @@
 import { createHash } from 'node:crypto'
 
-/** More groups make the digests longer. Fewer make each difference between two rosters cost more names. */
+/** More groups make the digests longer. Fewer make each difference between two snapshots cost more names. */
 const GROUP_COUNT = 64
 /** Base64 characters in the digest of a group: 48 bits. */
 const DIGEST_LENGTH = 8
 /** Names of up to this total length fit in a datagram unpacked. */
 const UNPACKED_LENGTH_MAX = 600
 
-/** A set of names: `bits` marks those that the receiver's roster has, and `names` lists the rest. */
+/** A set of names: `bits` marks those that the receiver's snapshot has, and `names` lists the rest. */
 export interface PackedNames {
   names: readonly string[]
   bits?: string | undefined
@@ -17,10 +17,10 @@ export interface PackedNames {
  * A snapshot of the members' names, with which a handshake reply lists its peers in one bit each. The reply
  * then fits in a datagram.
  *
- * Two rosters differ while members join, so names are hashed into groups, and only equal groups use bits.
+ * Two snapshots differ while members join, so names are hashed into groups, and only equal groups use bits.
  */
-export class Roster {
-  /** The digests of all groups; undefined if the roster is too short to need packing. */
+export class NameSnapshot {
+  /** The digests of all groups; undefined if the snapshot is too short to need packing. */
   readonly digests: string | undefined
   readonly #groups: string[][] = Array.from({ length: GROUP_COUNT }, () => [])
 
@@ -32,8 +32,8 @@ export class Roster {
   }
 
   /**
-   * Packs names for the member whose roster has `otherDigests`. Each group has one bit, which is set if both
-   * rosters agree on it, and in that case one more bit for each of its names.
+   * Packs names for the member whose snapshot has `otherDigests`. Each group has one bit, which is set if both
+   * snapshots agree on it, and in that case one more bit for each of its names.
    */
   pack(names: Iterable<string>, otherDigests: string | undefined): PackedNames {
     const { digests } = this
@@ -51,7 +51,7 @@ export class Roster {
     return { names: [...rest], bits: bytes.toString('base64') }
   }
 
-  /** Reverses `pack` of another roster, which was passed this one's digests. Throws if `bits` is malformed. */
+  /** Reverses `pack` of another snapshot, which was passed this one's digests. Throws if `bits` is malformed. */
   unpack({ names, bits }: PackedNames): readonly string[] {
     if (bits === undefined) return names
     const bytes = Buffer.from(bits, 'base64')
