@@ -426,18 +426,26 @@ export class Lifecycle implements ComponentHost {
     this.#pendingStartStep?.resolve()
   }
 
-  /** Stops a member that other machines cannot reach. It leaves gracefully, because it may have written. */
+  /**
+   * Stops this member because the peer at `remote`, on another machine, cannot reach its loopback address. It
+   * leaves gracefully if it may have written.
+   */
   #handleLoopbackRejection(remote: string): void {
     if (this.#isStopping || this.#stopReason !== undefined) return
     const isAlone = this.callOr(1, (native) => native.liveCount()) === 1
     // The peer may not have noticed yet that this machine has a new address.
     if (!isAlone && isLocalAddress(remote)) return
     const error = loopbackRejection(remote)
-    const isStarting = this.#pendingStartStep !== undefined
     this.#stopReason = error
+    const isStarting = this.#pendingStartStep !== undefined
+    if (isStarting && isAlone) {
+      // The member has neither writes to replicate nor peers to notify.
+      this.stop(error)
+      return
+    }
+    // A pending `start` rejects with the error. After that, only an event can report it.
     if (!isStarting) this.components.announcer.report(error)
-    if (isStarting && isAlone) this.stop(error)
-    else void this.leave(undefined)
+    void this.leave(undefined)
   }
 
   /** Whether this member is running and no live member has this address. */

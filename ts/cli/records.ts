@@ -42,19 +42,26 @@ async function* decode(chunks: Chunks): AsyncGenerator<string | undefined> {
 
 /** Yields the lines of a text, in groups. `node:readline` is no option: it also splits at U+2028, which JSON allows. */
 async function* splitLines(pieces: AsyncIterable<string | undefined>): AsyncGenerator<string[]> {
-  let [rest, count, endsInReturn] = ['', 0, false]
+  /** The text after the last line end, which the next piece continues. */
+  let openLine = ''
+  let linesYielded = 0
+  let endedInReturn = false
   for await (const piece of pieces) {
-    if (piece === undefined) throw lineError(count + 1, UNKNOWN_ENCODING)
+    const lineNumber = linesYielded + 1
+    if (piece === undefined) throw lineError(lineNumber, UNKNOWN_ENCODING)
     if (piece === '') continue
-    const lines = (endsInReturn && piece.startsWith('\n') ? piece.slice(1) : piece).split(/\r\n?|\n/)
-    endsInReturn = piece.endsWith('\r')
-    lines[0] = rest + lines[0]
-    if (lines[0].length > LINE_LENGTH_MAX) throw lineError(count + 1, 'the line is longer than 24 MiB')
-    rest = lines.pop() ?? ''
-    count += lines.length
+    // A CRLF that spans two pieces is one line end, and its CR has already closed the line.
+    const completesCrlf = endedInReturn && piece.startsWith('\n')
+    endedInReturn = piece.endsWith('\r')
+    const lines = (completesCrlf ? piece.slice(1) : piece).split(/\r\n?|\n/)
+    lines[0] = openLine + lines[0]
+    // Only the first line can grow beyond the size of a piece.
+    if (lines[0].length > LINE_LENGTH_MAX) throw lineError(lineNumber, 'the line is longer than 24 MiB')
+    openLine = lines.pop() ?? ''
+    linesYielded += lines.length
     yield lines
   }
-  yield [rest]
+  yield [openLine]
 }
 
 /** Yields the objects of a file in JSON Lines. Throws `CommandFailed` at the first line that is neither one nor blank. */

@@ -112,45 +112,83 @@ export function serveFollower(cluster: OperatedCluster, follower: string, reques
   expiries.set(request.id, performance.now() + FOLLOW_TTL_MS)
 }
 
-function copyMessages(cluster: OperatedCluster, follower: string, request: FollowRequest): void {
-  const { id, namespace, isPrefix } = request
-  const { expiries } = followingOf(cluster)
-  const batchMax = Math.min(request.batchMax, BATCH_MESSAGES_MAX)
-  const bytesMax = Math.min(BATCH_BYTES_MAX, valueBytesMaxOf(cluster) / 2)
-  const copies: Copy[] = []
-  let uncopied = 0
-  let isSending = false
-  const removeTap = addTap(cluster, (kind, topic, bytes, to) => {
-    if (topic.namespace !== namespace) return
-    if (isPrefix ? !topic.short.startsWith(request.topic) : topic.short !== request.topic) return
-    if (copies.length >= batchMax) uncopied++
+function isFollowed({ namespace, topic, isPrefix }: FollowRequest, sentOn: Topic): boolean {
+  if (sentOn.namespace !== namespace) return false
+  return isPrefix ? sentOn.short.startsWith(topic) : sentOn.short === topic
+}
+
+/** The messages that a member has sent since its last batch for one follower. */
+class PendingBatch {
+  readonly #messagesMax: number
+  readonly #bytesMax: number
+  readonly #copies: Copy[] = []
+  #skipped = 0
+
+  constructor(messagesMax: number, bytesMax: number) {
+    this.#messagesMax = messagesMax
+    this.#bytesMax = bytesMax
+  }
+
+  get isEmpty(): boolean {
+    return this.#copies.length + this.#skipped === 0
+  }
+
+  /** Copies a message, or only counts it if the batch is full. */
+  add(kind: MessageKind, topic: Topic, bytes: Uint8Array, to: string | undefined): void {
+    if (this.#copies.length >= this.#messagesMax) this.#skipped++
     else {
       const payload = Buffer.from(bytes.subarray(0, PAYLOAD_BYTES_MAX))
-      copies.push({ at: epochMs(), kind, topic, to, bytes: bytes.length, payload })
+      this.#copies.push({ at: epochMs(), kind, topic, to, bytes: bytes.length, payload })
     }
+  }
+
+  /** Returns the batch, and begins the next one. */
+  take(id: string): FollowedBatch {
+    const count = this.#copies.length + this.#skipped
+    const messages = toMessages(this.#copies.splice(0), this.#bytesMax)
+    this.#skipped = 0
+    return { ask: 'followed', id, messages, skipped: count - messages.length }
+  }
+
+  /** Counts all messages of an undelivered batch as skipped. */
+  recordLoss({ messages, skipped }: FollowedBatch): void {
+    this.#skipped += messages.length + skipped
+  }
+}
+
+/** Sends the follower one batch at a time, until its request expires or it stops following. */
+function copyMessages(cluster: OperatedCluster, follower: string, request: FollowRequest): void {
+  const { id } = request
+  const { expiries } = followingOf(cluster)
+  const pending = new PendingBatch(
+    Math.min(request.batchMax, BATCH_MESSAGES_MAX),
+    Math.min(BATCH_BYTES_MAX, valueBytesMaxOf(cluster) / 2),
+  )
+  const removeTap = addTap(cluster, (kind, topic, bytes, to) => {
+    if (isFollowed(request, topic)) pending.add(kind, topic, bytes, to)
   })
+  let isSending = false
   const sendBatch = async (): Promise<void> => {
-    const count = copies.length + uncopied
-    const messages = toMessages(copies.splice(0), bytesMax)
-    const batch: FollowedBatch = { ask: 'followed', id, messages, skipped: count - messages.length }
-    uncopied = 0
+    const batch = pending.take(id)
     isSending = true
     try {
-      if ((await cluster.request(follower, INSPECT_TOPIC, batch)) === false) expiries.set(id, 0)
+      const hasStoppedFollowing = (await cluster.request(follower, INSPECT_TOPIC, batch)) === false
+      if (hasStoppedFollowing) expiries.set(id, 0)
     } catch {
-      uncopied += count
+      pending.recordLoss(batch)
     }
     isSending = false
   }
-  const timer = setInterval(() => {
-    if (isSending) return
-    if (performance.now() < (expiries.get(id) ?? 0)) {
-      if (copies.length + uncopied > 0) void sendBatch()
-      return
-    }
+  const stop = (): void => {
     clearInterval(timer)
     removeTap()
     expiries.delete(id)
+  }
+  const timer = setInterval(() => {
+    if (isSending) return
+    const hasExpired = performance.now() >= (expiries.get(id) ?? 0)
+    if (hasExpired) stop()
+    else if (!pending.isEmpty) void sendBatch()
   }, BATCH_INTERVAL_MS).unref()
 }
 
