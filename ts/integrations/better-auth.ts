@@ -15,6 +15,7 @@ import { TTL_MAX_MS } from '../common/ttl.js'
 import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
+import type { State } from '../state/state.js'
 import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
 import { hashKey, parseJsonObject, VALUE_PREFIX } from './better-auth/values.js'
 import { hostNumber } from './common/host-number.js'
@@ -148,35 +149,7 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
   const inbound = new Inbound(space)
   const sessions = sessionsOf(cluster, name)
   const apiKeys = apiKeysOf(cluster, name)
-  const counters = countersOf(cluster, keysMax, name)
-
-  async function setSession(id: string, value: string, ttlMs: number): Promise<void> {
-    const session: Session = { cookie: { expires: applicationEpochMs() + ttlMs }, text: value }
-    try {
-      await sessions.set(id, session, ttlMs)
-    } catch (error) {
-      // The update failed, so destroy the outdated session: it may grant a role that the user has just lost.
-      if (sessions.get(id) !== undefined) await sessions.destroy(id)
-      throw error
-    }
-  }
-
-  async function countProof(key: string, ttl: number): Promise<number> {
-    if (!(ttl > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
-    const ttlMs = secondsToMs(ttl)
-    return (await state.update(VALUE_PREFIX + hashKey(key), (count = 0) => count + 1, { ttlMs })) as number
-  }
-
-  /** better-auth passes a rule's `window` unchecked, so it can be whatever an environment variable yields. */
-  async function countHit(key: string, window: number): Promise<number> {
-    const seconds = window < 0 ? 0 : hostNumber(window, 'rateLimit.window')
-    // As in better-auth's own storage, an empty window limits nothing.
-    if (seconds === 0) return 1
-    const windowMs = secondsToMs(seconds)
-    // better-auth does not say which rule applies, so the window is the limiter's name.
-    const hit = { act: 'add', key, windowMs, max: 0, over: 'nothing', limiter: String(window) } as const
-    return (await counters.count(hit, timeoutMs)).hits
-  }
+  const increment = createIncrement(countersOf(cluster, keysMax, name), state, timeoutMs)
 
   return {
     async get(key) {
@@ -198,30 +171,14 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
       if (isSession(key, value)) {
         await sessions.untilCurrent()
         // better-auth rounds the TTL down, so a TTL of 0 means that the session is in its last second.
-        return setSession(id, value, ttlMs ?? (ttl === undefined ? TTL_MAX_MS : 1_000))
+        return setSession(sessions, id, value, ttlMs ?? (ttl === undefined ? TTL_MAX_MS : 1_000))
       }
-      if (
-        key.startsWith(VERIFICATION_PREFIX) &&
-        isUpdateOf(inbound.get(VALUE_PREFIX + id, isString), value)
-      ) {
-        // Update atomically. A plain write could bring back a one-time token that another server has just
-        // consumed.
-        await state.update(
-          VALUE_PREFIX + id,
-          (stored) => (isUpdateOf(stored as string, value) ? value : stored),
-          {
-            ttlMs,
-          },
-        )
-        return
-      }
-      const write = (): string => state.set(VALUE_PREFIX + id, value, { ttlMs }).version
-      await spreadToAll(
-        cluster,
-        state,
-        VALUE_PREFIX + id,
-        key.startsWith(REVOCATION_PREFIX) ? writeIgnoringQuotas(cluster, write) : write(),
-      )
+      const stateKey = VALUE_PREFIX + id
+      if (key.startsWith(VERIFICATION_PREFIX) && isUpdateOf(inbound.get(stateKey, isString), value))
+        return updateVerification(state, stateKey, value, ttlMs)
+      const write = (): string => state.set(stateKey, value, { ttlMs }).version
+      const version = key.startsWith(REVOCATION_PREFIX) ? writeIgnoringQuotas(cluster, write) : write()
+      await spreadToAll(cluster, state, stateKey, version)
     },
 
     async delete(key) {
@@ -248,6 +205,58 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
       return taken
     },
 
-    increment: (key, ttl) => (key.startsWith(DPOP_PROOF_PREFIX) ? countProof(key, ttl) : countHit(key, ttl)),
+    increment,
   }
+}
+
+async function setSession(
+  sessions: ReturnType<typeof sessionsOf>,
+  id: string,
+  value: string,
+  ttlMs: number,
+): Promise<void> {
+  const session: Session = { cookie: { expires: applicationEpochMs() + ttlMs }, text: value }
+  try {
+    await sessions.set(id, session, ttlMs)
+  } catch (error) {
+    // The update failed, so destroy the outdated session: it may grant a role that the user has just lost.
+    if (sessions.get(id) !== undefined) await sessions.destroy(id)
+    throw error
+  }
+}
+
+/** Updates atomically. A plain write could bring back a one-time token that another server has just consumed. */
+async function updateVerification(
+  state: State,
+  stateKey: string,
+  value: string,
+  ttlMs: number | undefined,
+): Promise<void> {
+  await state.update(stateKey, (stored) => (isUpdateOf(stored as string, value) ? value : stored), { ttlMs })
+}
+
+/** Creates `increment`, which counts DPoP proofs exactly in the state, and all other hits in the rate limiter. */
+function createIncrement(
+  counters: ReturnType<typeof countersOf>,
+  state: State,
+  timeoutMs: number | undefined,
+): AuthStorage['increment'] {
+  async function countProof(key: string, ttl: number): Promise<number> {
+    if (!(ttl > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
+    const ttlMs = secondsToMs(ttl)
+    return (await state.update(VALUE_PREFIX + hashKey(key), (count = 0) => count + 1, { ttlMs })) as number
+  }
+
+  /** better-auth passes a rule's `window` unchecked, so it can be whatever an environment variable yields. */
+  async function countHit(key: string, window: number): Promise<number> {
+    const seconds = window < 0 ? 0 : hostNumber(window, 'rateLimit.window')
+    // As in better-auth's own storage, an empty window limits nothing.
+    if (seconds === 0) return 1
+    const windowMs = secondsToMs(seconds)
+    // better-auth does not say which rule applies, so the window is the limiter's name.
+    const hit = { act: 'add', key, windowMs, max: 0, over: 'nothing', limiter: String(window) } as const
+    return (await counters.count(hit, timeoutMs)).hits
+  }
+
+  return (key, ttl) => (key.startsWith(DPOP_PROOF_PREFIX) ? countProof(key, ttl) : countHit(key, ttl))
 }

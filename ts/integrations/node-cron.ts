@@ -7,20 +7,19 @@
 import { isRunning } from '../addon/natives.js'
 import type { ClusterSource } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
-import { BoundedMap } from '../common/bounded.js'
 import { knownOptions } from '../common/check.js'
 import { codeOf, messageOf } from '../common/errors.js'
 import { DRAINING_TAG } from '../common/member.js'
-import { reasonOf } from '../common/reasons.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
-import { performance, sleep } from '../common/timers.js'
 import { TTL_MAX_MS } from '../common/ttl.js'
-import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 import { internalsOf } from '../internals.js'
 import { hostNumber, optionalTimeoutMs } from './common/host-number.js'
-import { BackgroundRuns, taskNameOf } from './node-cron/background-runs.js'
+import { ActiveRuns } from './node-cron/active-runs.js'
+import { BackgroundRuns } from './node-cron/background-runs.js'
+import { pollUntil } from './node-cron/poll.js'
+import { TaskLocks } from './node-cron/task-locks.js'
 
 /**
  * Minimum time for which the cluster remembers that a scheduled run was started. A server whose clock is
@@ -34,10 +33,6 @@ const CLAIM_TTL_MS = 3_600_000
 const DRAINING_DELAY_MS = 2_000
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000
-/** The pause between two checks of a run's claim, lock or completion. */
-const POLL_INTERVAL_MS = 20
-/** Maximum number of runs that a shutdown waits for; older ones are forgotten. */
-const TRACKED_RUNS_MAX = 65_536
 
 /** The hooks that node-cron calls around each run of a distributed task. */
 export interface RunCoordinator {
@@ -117,82 +112,29 @@ function optionalMinMembers(value: number | null | undefined): number | undefine
   return Math.ceil(hostNumber(value, 'minMembers', { min: 1, max: 65_535 }))
 }
 
-async function pollUntil(isDone: () => boolean, timeoutMs: number): Promise<void> {
-  const deadline = performance.now() + timeoutMs
-  while (!isDone() && performance.now() < deadline) await sleep(POLL_INTERVAL_MS)
-}
-
 function createCoordinator<S extends SchemaShape>(
   cluster: Cluster<S>,
   { noOverlap = false, ...options }: RunCoordinatorOptions,
 ): StartedCoordinator {
   const runs = cluster.namespace('node-cron')
-  /** The locks held for the tasks that are running on this server, by task name and scheduled time. */
-  const locks = new Map<string, Held>()
-  /** When each run started, by `performance.now()`. */
-  const running = new BoundedMap<string, number>(TRACKED_RUNS_MAX)
-  let undecidedRuns = 0
+  const locks = new TaskLocks(runs, options.timeoutMs ?? DEFAULT_TIMEOUT_MS)
+  const active = new ActiveRuns(cluster)
   const internals = internalsOf(cluster)
   // A cluster's first lock can take longer than a background task waits. A missing quorum also shows now,
   // instead of at the first run.
   if (options.minMembers === undefined || noOverlap) internals.prepareClaims?.()
-
-  const drain = async (timeoutMs: number): Promise<void> => {
-    await pollUntil(() => running.size + undecidedRuns === 0 || !isRunning(cluster), timeoutMs)
-    if (running.size === 0 || !isRunning(cluster)) return
-    internals.log?.advise(
-      { count: running.size, oldest: running.oldest()?.[0], timeoutMs },
-      'the shutdown stopped waiting for scheduled jobs that are still running',
-      'No other server repeats them. Raise `timeoutMs` of `shutdown`, and the grace period of the process.',
-    )
-  }
-  internals.schedulers.push({ drain, busySince: () => running.oldest()?.[1] ?? Number.POSITIVE_INFINITY })
-
-  /** Lets other servers claim a run first. Declining it would skip the run if no other server schedules it. */
-  const yieldToOthers = async (key: string): Promise<void> => {
-    const own = cluster.self.name
-    if (cluster.members().some(({ name, tags }) => name !== own && !(DRAINING_TAG in tags)))
-      await pollUntil(() => internals.isClaimed?.(runs.name, key) === true, DRAINING_DELAY_MS)
-  }
-
-  /** Acquires a task's lock. Returns false if an earlier run still holds it. */
-  const lock = async (key: string, signal: AbortSignal | undefined): Promise<boolean> => {
-    const task = taskNameOf(key)
-    const deadline = performance.now() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS)
-    for (; ; await sleep(POLL_INTERVAL_MS)) {
-      signal?.throwIfAborted()
-      try {
-        locks.set(key, await runs.lock(task, { timeoutMs: 0 }))
-        return true
-      } catch (error) {
-        if (reasonOf(error)?.is === 'lock-held') return false
-        // No holder is known before the first lock or during a failover, and no other server takes this run.
-        const isTransient = ['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_NO_QUORUM'].includes(codeOf(error))
-        if (!isTransient || performance.now() >= deadline) throw error
-      }
-    }
-  }
+  internals.schedulers.push(active)
 
   const onComplete = async (key: string): Promise<void> => {
-    running.delete(key)
-    const held = locks.get(key)
-    locks.delete(key)
-    await held?.release()
+    active.delete(key)
+    await locks.release(key)
   }
-
-  /** node-cron logs nothing when it skips a run of a background task. */
-  const warnOfSkip = (key: string, cause = 'node-cron stopped waiting for the choice of a server'): void =>
-    internals.log?.advise(
-      { run: key, cause },
-      'this server skipped a run of a background task',
-      'Check `health()`. node-cron waits only 5 s for a background task: schedule a function to wait longer.',
-    )
 
   /** Tracks a run until it completes or node-cron drops it. */
   const begin = (key: string, dropped: AbortSignal | undefined): void => {
-    running.set(key, performance.now())
+    active.add(key)
     const abandon = (): void => {
-      if (dropped?.reason === 'skipped') warnOfSkip(key)
+      if (dropped?.reason === 'skipped') warnOfSkip(cluster, key)
       void onComplete(key)
     }
     if (dropped?.aborted) abandon()
@@ -203,29 +145,53 @@ function createCoordinator<S extends SchemaShape>(
     async shouldRun(key, lease, dropped) {
       if (internals.isClosing) return false
       const wasRunning = isRunning(cluster)
-      undecidedRuns++
+      active.undecided++
       try {
         const leaseMs = hostNumber(lease, 'distributedLease', { max: TTL_MAX_MS })
         const ttlMs = Math.max(Math.ceil(leaseMs), CLAIM_TTL_MS)
-        if (internals.shutdown !== undefined) await yieldToOthers(key)
+        if (internals.shutdown !== undefined) await yieldToOthers(cluster, runs.name, key)
         // A leaving member can still win a claim while it waits for its lock holders.
         if (wasRunning && internals.locks?.haveEnded) return false
         const isClaimed = await runs.claim(key, { ...options, ttlMs, signal: dropped })
-        if (!isClaimed || (noOverlap && !(await lock(key, dropped)))) return false
+        if (!isClaimed || (noOverlap && !(await locks.acquire(key, dropped)))) return false
         begin(key, dropped)
         return !dropped?.aborted
       } catch (error) {
         // This member began to leave the cluster while it was claiming the run, so leave the run to another
         // server.
         if (wasRunning && codeOf(error) === 'ERR_HEARSAY_STOPPED') return false
-        if (dropped?.reason === 'skipped') warnOfSkip(key)
+        if (dropped?.reason === 'skipped') warnOfSkip(cluster, key)
         if (dropped?.aborted) return false
-        if (dropped !== undefined) warnOfSkip(key, messageOf(error))
+        if (dropped !== undefined) warnOfSkip(cluster, key, messageOf(error))
         throw error
       } finally {
-        undecidedRuns--
+        active.undecided--
       }
     },
     onComplete,
   }
+}
+
+/** Lets other servers claim a run first. Declining it would skip the run if no other server schedules it. */
+async function yieldToOthers<S extends SchemaShape>(
+  cluster: Cluster<S>,
+  space: string,
+  key: string,
+): Promise<void> {
+  const own = cluster.self.name
+  if (cluster.members().some(({ name, tags }) => name !== own && !(DRAINING_TAG in tags)))
+    await pollUntil(() => internalsOf(cluster).isClaimed?.(space, key) === true, DRAINING_DELAY_MS)
+}
+
+/** node-cron logs nothing when it skips a run of a background task. */
+function warnOfSkip(
+  cluster: object,
+  key: string,
+  cause = 'node-cron stopped waiting for the choice of a server',
+): void {
+  internalsOf(cluster).log?.advise(
+    { run: key, cause },
+    'this server skipped a run of a background task',
+    'Check `health()`. node-cron waits only 5 s for a background task: schedule a function to wait longer.',
+  )
 }

@@ -134,17 +134,12 @@ async function createHandlerState(parts: NextCacheParts | undefined): Promise<Ha
   return { cluster, pages, tags, inbound, latestClock, publish }
 }
 
-/**
- * Creates a handler for `cacheHandlers` of Next.js 16, which shares `'use cache'` entries and revalidations
- * between instances.
- *
- * `open` is called at server start and never during a build. If it fails or the cluster stops, the next
- * request calls it again. If it resolves to `undefined`, nothing is cached.
- */
-export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefined>): NextUseCacheHandler {
-  useCacheHandlers.exist = true
+/** Returns a getter of the handler's state, which calls `open` again after a failure or a stop of the cluster. */
+function stateOnDemand(
+  open: () => Promise<NextCacheParts | undefined>,
+): () => Promise<HandlerState | undefined> {
   let opened: Promise<HandlerState | undefined> | undefined
-  const parts = async (): Promise<HandlerState | undefined> => {
+  return async (): Promise<HandlerState | undefined> => {
     const before = opened
     if (before !== undefined) {
       const held = await before
@@ -160,6 +155,76 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
     })
     return opening
   }
+}
+
+/** Waits until an entry has rendered. Resolves with undefined if it expires immediately. */
+async function toStoredEntry(coming: Promise<NextEntry>): Promise<StoredEntry | undefined> {
+  const { value, ...entry } = await coming
+  const pieces: Uint8Array[] = []
+  for await (const piece of value as unknown as AsyncIterable<Uint8Array>) pieces.push(piece)
+  if (entry.expire <= 0) return undefined
+  for (const name of ['stale', 'revalidate', 'expire'] as const) entry[name] &&= finiteSeconds(entry[name])
+  return { ...entry, body: Buffer.concat(pieces).toString('latin1') }
+}
+
+function toNextEntry({ body, ...entry }: StoredEntry, isStale: boolean): NextEntry {
+  return {
+    ...entry,
+    revalidate: isStale ? -1 : entry.revalidate,
+    value: new ReadableStream({
+      start(stream) {
+        stream.enqueue(new Uint8Array(Buffer.from(body, 'latin1')))
+        stream.close()
+      },
+    }),
+  }
+}
+
+/** The latest time at which one of these tags made its entries stale or expired; 0 if none has. */
+function latestRevalidation(
+  inbound: Inbound,
+  names: readonly string[],
+  what: 'staleAt' | 'expiredAt',
+): number {
+  const now = monotonicEpochMs()
+  const times = names.map((name) => {
+    const tag = inbound.get(nameOf(name), isTag) ?? {}
+    const at = tag[what] ?? 0
+    return at <= now || what === 'staleAt' || tag.isOver ? at : 0
+  })
+  return Math.max(0, ...times)
+}
+
+/** Converts the `durations` of `updateTags` to times. */
+function revalidationAt(now: number, durations: { expire?: number | undefined } | undefined): Tag {
+  if (durations === undefined) return { expiredAt: now, isOver: true }
+  const { expire } = durations ?? {}
+  if (expire === undefined) return { staleAt: now }
+  return { staleAt: now, expiredAt: now + finiteSeconds(expire) * SECOND_MS, isOver: expire === 0 }
+}
+
+/** Records a tag's revalidation, and waits for its replication. */
+function writeTag(
+  { cluster, tags, inbound }: HandlerState,
+  tag: string,
+  revalidation: Tag,
+): Promise<unknown> {
+  const name = nameOf(tag)
+  const next: Tag = { ...inbound.get(name, isTag), ...revalidation }
+  const { version } = tags.state.set(name, next, { ttlMs: CACHE_TTL_MAX_MS })
+  return spreadToAll(cluster, tags.state, name, version)
+}
+
+/**
+ * Creates a handler for `cacheHandlers` of Next.js 16, which shares `'use cache'` entries and revalidations
+ * between instances.
+ *
+ * `open` is called at server start and never during a build. If it fails or the cluster stops, the next
+ * request calls it again. If it resolves to `undefined`, nothing is cached.
+ */
+export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefined>): NextUseCacheHandler {
+  useCacheHandlers.exist = true
+  const parts = stateOnDemand(open)
   // Start the cluster without waiting for a request. Static pages never call this handler, but they need the
   // cluster to receive revalidations.
   setImmediate(() => void parts().catch(() => {})).unref()
@@ -171,15 +236,6 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
    */
   const updating = new Set<readonly string[]>()
   let isWarned = false
-  const latest = (inbound: Inbound, names: readonly string[], what: 'staleAt' | 'expiredAt'): number => {
-    const now = monotonicEpochMs()
-    const times = names.map((name) => {
-      const tag = inbound.get(nameOf(name), isTag) ?? {}
-      const at = tag[what] ?? 0
-      return at <= now || what === 'staleAt' || tag.isOver ? at : 0
-    })
-    return Math.max(0, ...times)
-  }
 
   return {
     async get(key, softTags) {
@@ -192,40 +248,20 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       // A joining instance can fetch entries before it has the revalidated tags, so report a miss until then.
       if (own === undefined && held.cluster.size > 1 && untilSynced(held.cluster) !== undefined)
         return undefined
-      const { body, ...entry } = found
-      const names = [...entry.tags, ...softTags]
+      const names = [...found.tags, ...softTags]
       for (const tags of updating) if (names.some((name) => tags.includes(name))) return undefined
-      const isOver = entry.timestamp + entry.expire * SECOND_MS < monotonicEpochMs()
-      if (isOver || latest(held.inbound, names, 'expiredAt') >= entry.timestamp) return undefined
-      const isStale = latest(held.inbound, names, 'staleAt') >= entry.timestamp
-      return {
-        ...entry,
-        revalidate: isStale ? -1 : entry.revalidate,
-        value: new ReadableStream({
-          start(stream) {
-            stream.enqueue(new Uint8Array(Buffer.from(body, 'latin1')))
-            stream.close()
-          },
-        }),
-      }
+      const isOver = found.timestamp + found.expire * SECOND_MS < monotonicEpochMs()
+      if (isOver || latestRevalidation(held.inbound, names, 'expiredAt') >= found.timestamp) return undefined
+      return toNextEntry(found, latestRevalidation(held.inbound, names, 'staleAt') >= found.timestamp)
     },
 
     async set(key, coming) {
-      const render = async (): Promise<StoredEntry | undefined> => {
-        const { value, ...entry } = await coming
-        const pieces: Uint8Array[] = []
-        for await (const piece of value as unknown as AsyncIterable<Uint8Array>) pieces.push(piece)
-        if (entry.expire <= 0) return undefined
-        for (const name of ['stale', 'revalidate', 'expire'] as const)
-          entry[name] &&= finiteSeconds(entry[name])
-        return { ...entry, body: Buffer.concat(pieces).toString('latin1') }
-      }
       const keep = async (stored: StoredEntry): Promise<void> => {
         const ttlMs = Math.ceil(Math.min(stored.expire * SECOND_MS, CACHE_TTL_MAX_MS))
         await (await parts())?.pages.set(nameOf(key), stored, { ttlMs })
       }
       // Next.js reports rendering errors itself.
-      const rendered = render().catch(() => undefined)
+      const rendered = toStoredEntry(coming).catch(() => undefined)
       rendering.set(key, rendered)
       const stored = await rendered
       const saved = stored === undefined ? Promise.resolve() : keep(stored)
@@ -248,7 +284,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
 
     async getExpiration(tags) {
       const held = await parts()
-      return held === undefined ? 0 : latest(held.inbound, tags, 'expiredAt')
+      return held === undefined ? 0 : latestRevalidation(held.inbound, tags, 'expiredAt')
     },
 
     async updateTags(tags, durations) {
@@ -256,24 +292,8 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       try {
         const held = await parts()
         if (held === undefined) return
-        const now = await held.latestClock()
-        const { expire } = durations ?? {}
-        const time: Tag =
-          durations === undefined
-            ? { expiredAt: now, isOver: true }
-            : {
-                staleAt: now,
-                ...(expire === undefined
-                  ? {}
-                  : { expiredAt: now + finiteSeconds(expire) * SECOND_MS, isOver: expire === 0 }),
-              }
-        const spreading = tags.map((tag) => {
-          const { state } = held.tags
-          const name = nameOf(tag)
-          const next: Tag = { ...held.inbound.get(name, isTag), ...time }
-          const { version } = state.set(name, next, { ttlMs: CACHE_TTL_MAX_MS })
-          return spreadToAll(held.cluster, state, name, version)
-        })
+        const revalidation = revalidationAt(await held.latestClock(), durations)
+        const spreading = tags.map((tag) => writeTag(held, tag, revalidation))
         updating.delete(tags)
         await Promise.all(spreading)
         // Publish last, because other instances render their static pages again as soon as they receive this.
