@@ -7,6 +7,9 @@ import { ROOT } from './tools.mjs'
 /** @type {(path: string) => string} */
 const read = (path) => readFileSync(join(ROOT, 'ts', path), 'utf8')
 
+/** Matches what the page omits of a script: imports, `export`, and documentation comments that begin a line. */
+const OMITTED = /^import .*?'\s+|^export |(?<=^ *)\/\*\*.*?\*\/\s*/gms
+
 /**
  * Returns the live page. `ts/operation/http/page-source.ts` does the same when it runs from the sources.
  *
@@ -15,7 +18,7 @@ const read = (path) => readFileSync(join(ROOT, 'ts', path), 'utf8')
 export function livePage() {
   return read('operation/http/page.html').replace(
     /<script src="([\w-]+\.js)">/g,
-    (_, name) => `<script>${read(`operation/http/${name}`).replace(/^export /m, '')}`,
+    (_, name) => `<script>${read(`operation/http/${name}`).replace(OMITTED, '')}`,
   )
 }
 

@@ -1,6 +1,5 @@
 import { plain, quoteForShell } from '../common/plain.js'
-import type { JobDetails, JobKey } from '../operation/operator/job-keys.js'
-import type { JobSummary } from '../operation/operator/jobs.js'
+import type { JobDetails, JobKey, JobSummary } from '../operation/operator/work-types.js'
 import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { type Cell, table } from './text.js'

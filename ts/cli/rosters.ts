@@ -1,7 +1,7 @@
 import { show } from '../common/check.js'
 import { plain } from '../common/plain.js'
 import { rosterCommand } from '../coordination/roster/command.js'
-import type { RosterSummary, SharingMember } from '../operation/operator/rosters.js'
+import type { RosterSummary, SharingMember } from '../operation/operator/work-types.js'
 import { CommandFailed } from './args.js'
 import type { Command } from './command.js'
 import { type Cell, paint, percent, table } from './text.js'

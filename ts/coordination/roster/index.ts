@@ -22,7 +22,7 @@ import { signal, type Wait, type WaitOptions } from '../../common/wait.js'
 import { hostOf, type State } from '../../state/state.js'
 import type { StateChange } from '../../state/watchers.js'
 import { directoryId, savedDirectoryId } from './directory.js'
-import { listRosterMembers, type RosterMember } from './members.js'
+import { listRosterMembers } from './members.js'
 import { type Placement, placementOf } from './placement.js'
 import {
   EMPTY_RECORD,
@@ -36,6 +36,7 @@ import {
   withoutRemovedName,
 } from './record.js'
 import { RosterStep, type RunningAttempt } from './step.js'
+import type { RosterMember } from './types.js'
 
 export type { RosterMember }
 

@@ -1,20 +1,5 @@
 import type { RosterRecord } from './record.js'
-
-/** A member of a roster. */
-export interface RosterMember {
-  /** The member's option `name`. */
-  name: string
-  /** The weight that it last joined with. */
-  weight: number
-  /** The `zone` tag that it last joined with. */
-  zone: string | null
-  /** A `joining` member is only in `next.owners`, and a `leaving` member is not in `next.owners`. */
-  status: 'joining' | 'active' | 'leaving'
-  /** Whether the pending change waits for this member's `fill`. */
-  filling: boolean
-  /** Whether a process with this name is live, as far as the calling member knows. */
-  live: boolean
-}
+import type { RosterMember } from './types.js'
 
 /** Lists the members of a roster by name. `unfilled` has those whose copy the pending change waits for. */
 export function listRosterMembers(

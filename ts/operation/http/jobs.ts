@@ -1,5 +1,6 @@
 import { show } from '../../common/check.js'
-import { describeJob, type JobDetails } from '../operator/job-keys.js'
+import { describeJob } from '../operator/job-keys.js'
+import type { JobDetails } from '../operator/work-types.js'
 import type { RouteCall } from './call.js'
 import { HttpError } from './reply.js'
 import { parseTimeout } from './values.js'

@@ -1,16 +1,55 @@
-// The live page's cards of jobs and rosters. This is a classic script, which uses the helpers of page.html.
+// The live page's cards of jobs and rosters. The page includes this file as a classic script, without its import.
+import { $, draw, element, fill, names, note, opener, read, set, short, state } from './page-helpers.js'
+
+/** @import { JobDetails, JobKey, JobName, JobSummary, RosterSummary, SharingMember } from '../operator/work-types.js' */
+/** @import { Cell } from './page-helpers.js' */
+
+/**
+ * @typedef {object} JobView
+ * @property {string} path the route of the job's keys
+ * @property {HTMLElement} root
+ * @property {HTMLElement} count
+ * @property {HTMLElement} workers
+ * @property {HTMLElement} opened holds the keys and the tools to search them
+ * @property {HTMLInputElement} search
+ * @property {HTMLInputElement} onlyUnassigned
+ * @property {HTMLElement} note
+ * @property {HTMLElement} all the list of keys
+ * @property {Pick<JobDetails, 'list' | 'unnamed'>} details
+ * @property {number | undefined} [unassignedSince] since when keys have had no worker, by `performance.now()`
+ */
+
+/** @typedef {{ root: HTMLElement, missing: HTMLElement, change: HTMLElement, table: HTMLTableElement }} RosterView */
 
 /** Keys are without a worker for a moment whenever they move, so a job is a problem only after this long. */
 const STALLED_MS = 10_000
 const KEYS_PER_BLOCK = 100
-/** The elements of each job and of each roster. They are kept, so that focus and scroll positions stay. */
+/**
+ * The elements of each job and of each roster are kept, so that focus and scroll positions stay.
+ *
+ * @type {Map<string, JobView>}
+ */
 const jobViews = new Map()
+/** @type {Map<string, RosterView>} */
 const rosterViews = new Map()
 
+/** @type {(n: number) => string} */
 const grouped = (n) => n.toLocaleString('en')
+/** @type {(share: number) => string} */
 const percent = (share) => `${(100 * share).toFixed(share > 0 && share < 0.01 ? 2 : 1)}%`
 
-/** Makes the children of `parent` the views of `items`, and returns these views. `views` keeps them by ID. */
+/**
+ * Makes the children of `parent` the views of `items`, and returns each item with its view.
+ *
+ * @template Item
+ * @template {{ root: HTMLElement }} View
+ * @param {HTMLElement} parent
+ * @param {Map<string, View>} views keeps the views by ID
+ * @param {readonly Item[]} items
+ * @param {(item: Item) => string} idOf
+ * @param {(item: Item) => View} create
+ * @returns {{ item: Item, view: View }[]}
+ */
 function arrange(parent, views, items, idOf, create) {
   const ids = new Set(items.map(idOf))
   for (const [id, { root }] of views) {
@@ -22,19 +61,24 @@ function arrange(parent, views, items, idOf, create) {
     const view = views.get(idOf(item)) ?? create(item)
     views.set(idOf(item), view)
     if (parent.children[at] !== view.root) parent.insertBefore(view.root, parent.children[at] ?? null)
-    return view
+    return { item, view }
   })
 }
 
-/** Replaces the children of `node` with `create(data)`, unless it already shows that data. */
+/**
+ * Replaces the children of `node` with `create()`, unless it already shows `data`.
+ *
+ * @type {(node: Element & { shown?: string }, data: unknown, create: () => Node[]) => void}
+ */
 function redraw(node, data, create) {
   const shown = JSON.stringify(data)
-  if (node.shown !== shown) node.replaceChildren(...create(data))
+  if (node.shown !== shown) node.replaceChildren(...create())
   node.shown = shown
 }
 
+/** @type {(job: JobName) => JobView} */
 function createJobView({ name, namespace = '' }) {
-  const view = {
+  const parts = {
     path: `v1/jobs/?timeoutMs=2000&name=${encodeURIComponent(name)}&namespace=${encodeURIComponent(namespace)}`,
     count: element('span'),
     workers: element('div', { class: 'workers' }),
@@ -52,36 +96,41 @@ function createJobView({ name, namespace = '' }) {
   const tools = element(
     'div',
     { class: 'tools' },
-    view.search,
-    element('label', {}, view.onlyUnassigned, ' only without a worker'),
-    view.note,
+    parts.search,
+    element('label', {}, parts.onlyUnassigned, ' only without a worker'),
+    parts.note,
   )
-  tools.addEventListener('input', () => drawJobKeys(view))
-  view.opened = element('div', { class: 'opened', hidden: '' }, tools, view.all)
+  const opened = element('div', { class: 'opened', hidden: '' }, tools, parts.all)
   const title = element(
     'div',
     {},
-    opener(name, view.opened, () => showJobKeys(view)),
+    opener(name, opened, () => showJobKeys(view)),
   )
   if (namespace !== '') title.append(element('div', { class: 'sub', text: `namespace ${namespace}` }))
-  view.root = element(
+  const root = element(
     'div',
     { class: 'job' },
-    element('div', { class: 'line' }, title, view.count, view.workers),
-    view.opened,
+    element('div', { class: 'line' }, title, parts.count, parts.workers),
+    opened,
   )
+  /** @type {JobView} */
+  const view = { ...parts, opened, root }
+  tools.addEventListener('input', () => drawJobKeys(view))
   return view
 }
 
+/** @type {(view: JobView, job: JobSummary) => void} */
 function drawJob(view, { keys, unassigned, workers }) {
   const verdict = unassigned > 0 ? `${grouped(unassigned)} without a worker` : 'all have a worker'
   set(view.count, keys === 0 ? 'no keys' : `${grouped(keys)} ${keys === 1 ? 'key' : 'keys'}, ${verdict}`)
   view.count.className = unassigned > 0 ? 'bad' : ''
+  /** @type {(worker: JobSummary['workers'][number]) => HTMLElement} */
   const chip = ({ name, keys }) =>
     element('span', { text: `${name}: ` }, element('b', { text: grouped(keys) }))
   redraw(view.workers, workers, () => workers.map(chip))
 }
 
+/** @type {(key: JobKey) => HTMLElement} */
 function keyLine({ key, worker, stoppingOn }) {
   const none = stoppingOn === undefined ? 'no worker' : `no worker: still stopping on ${stoppingOn}`
   return element(
@@ -92,13 +141,15 @@ function keyLine({ key, worker, stoppingOn }) {
   )
 }
 
+/** @type {(view: JobView) => void} */
 function drawJobKeys({ details, search, onlyUnassigned, all, note }) {
   const wanted = search.value.trim().toLowerCase()
+  /** @type {(key: JobKey) => boolean} */
   const matches = ({ key, worker, stoppingOn }) =>
     [key, worker ?? stoppingOn ?? ''].some((text) => text.toLowerCase().includes(wanted))
   const shown = details.list.filter((one) => (one.worker === null || !onlyUnassigned.checked) && matches(one))
   const blocks = Math.ceil(shown.length / KEYS_PER_BLOCK)
-  while (all.children.length > blocks) all.lastChild.remove()
+  while (all.children.length > blocks) all.lastChild?.remove()
   for (let at = 0; at < blocks; at++) {
     const keys = shown.slice(at * KEYS_PER_BLOCK, (at + 1) * KEYS_PER_BLOCK)
     redraw(all.children[at] ?? all.appendChild(element('ol')), keys, () => keys.map(keyLine))
@@ -111,21 +162,28 @@ function drawJobKeys({ details, search, onlyUnassigned, all, note }) {
   set(note, `${grouped(shown.length)} shown${unnamed}`)
 }
 
-/** Fetches the keys of one job, which happens only while it is open. */
+/**
+ * Fetches the keys of one job, which happens only while it is open.
+ *
+ * @type {(view: JobView) => Promise<void>}
+ */
 async function showJobKeys(view) {
   try {
-    view.details = await read(view.path)
-    drawJob(view, view.details)
+    /** @type {JobDetails} */
+    const details = await read(view.path)
+    view.details = details
+    drawJob(view, details)
     drawJobKeys(view)
   } catch (error) {
-    set(view.note, `not current: ${error.message}`)
+    set(view.note, `not current: ${error instanceof Error ? error.message : error}`)
   }
 }
 
-// biome-ignore lint/correctness/noUnusedVariables: page.html polls it
-async function showJobs() {
+/** @type {() => Promise<string>} page.html polls it. */
+export async function showJobs() {
+  /** @type {{ jobs: JobSummary[] }} */
   const { jobs } = await read('v1/jobs')
-  const views = arrange(
+  const shown = arrange(
     $('#job-list'),
     jobViews,
     jobs,
@@ -133,18 +191,18 @@ async function showJobs() {
     createJobView,
   )
   const now = performance.now()
-  state.jobs = jobs.map((job, at) => {
-    const view = views[at]
+  state.jobs = shown.map(({ item: job, view }) => {
     drawJob(view, job)
     view.unassignedSince = job.unassigned === 0 ? undefined : (view.unassignedSince ?? now)
     return { ...job, isStalled: now - (view.unassignedSince ?? now) >= STALLED_MS }
   })
   $('#jobs').hidden = jobs.length === 0
   draw()
-  await Promise.all(views.filter(({ opened }) => !opened.hidden).map(showJobKeys))
+  await Promise.all(shown.filter(({ view }) => !view.opened.hidden).map(({ view }) => showJobKeys(view)))
   return ''
 }
 
+/** @type {(roster: RosterSummary) => RosterView} */
 function createRosterView({ name }) {
   const headings = ['Member', 'Status', 'Share', 'Zone', 'Weight'].map((text) =>
     element('th', { scope: 'col', text }),
@@ -163,6 +221,7 @@ function createRosterView({ name }) {
   return { ...view, root: element('div', { class: 'roster' }, head, view.table) }
 }
 
+/** @type {(member: SharingMember) => Cell[]} */
 function rosterRow({ name, status, filling, live, share, nextShare, zone, weight }) {
   const text = [status, filling && 'filling', !live && (status === 'leaving' ? 'not live' : 'missing')]
     .filter(Boolean)
@@ -177,6 +236,7 @@ function rosterRow({ name, status, filling, live, share, nextShare, zone, weight
   ]
 }
 
+/** @type {(view: RosterView, roster: RosterSummary) => void} */
 function drawRoster(view, { members, missing, change }) {
   note(view.missing, missing.length === 0 ? '' : `Missing: ${names(missing)}.`)
   const awaited = change && (names(change.waitsFor) || 'a quorum to complete it')
@@ -187,11 +247,12 @@ function drawRoster(view, { members, missing, change }) {
   fill(view.table, members.map(rosterRow))
 }
 
-// biome-ignore lint/correctness/noUnusedVariables: page.html polls it
-async function showRosters() {
+/** @type {() => Promise<string>} page.html polls it. */
+export async function showRosters() {
+  /** @type {{ rosters: RosterSummary[] }} */
   const { rosters } = await read('v1/rosters')
-  const views = arrange($('#roster-list'), rosterViews, rosters, ({ name }) => name, createRosterView)
-  for (const [at, view] of views.entries()) drawRoster(view, rosters[at])
+  const shown = arrange($('#roster-list'), rosterViews, rosters, ({ name }) => name, createRosterView)
+  for (const { item, view } of shown) drawRoster(view, item)
   state.rosters = rosters
   $('#rosters').hidden = rosters.length === 0
   // Beside a roster, the default ring would be mistaken for the placement of its data.

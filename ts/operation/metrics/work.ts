@@ -1,8 +1,9 @@
 // The metrics of jobs and rosters. They describe the whole cluster, as this member's replica shows it.
 import { attempt } from '../../common/errors.js'
 import type { OperatedCluster } from '../operated.js'
-import { type JobSummary, listJobs } from '../operator/jobs.js'
-import { listRosters, type RosterSummary, type SharingMember } from '../operator/rosters.js'
+import { listJobs } from '../operator/jobs.js'
+import { listRosters } from '../operator/rosters.js'
+import type { JobSummary, RosterSummary, SharingMember } from '../operator/work-types.js'
 import type { Family, Sample } from './families.js'
 
 /** Maximum series of one family. Every member exports them, so Prometheus stores this many for each member. */

@@ -2,24 +2,9 @@
 import { compareNaturally } from '../../common/natural-order.js'
 import type { JobCensus } from '../../coordination/lead-each/census.js'
 import type { OperatedCluster } from '../operated.js'
-import { findJob, type JobName, type JobSummary, summarizeJob } from './jobs.js'
+import { findJob, summarizeJob } from './jobs.js'
 import { collectAnswers } from './query.js'
-
-/** A key of a job, and the member that leads it. */
-export interface JobKey {
-  readonly key: string
-  readonly worker: string | null
-  /** For a key without a worker: the member whose aborted function has not returned yet. */
-  readonly stoppingOn?: string
-}
-
-/** One job with its keys. */
-export interface JobDetails extends JobSummary {
-  /** In natural order. */
-  readonly list: readonly JobKey[]
-  /** The number of keys without a worker that `list` lacks, because no worker has named them. */
-  readonly unnamed: number
-}
+import type { JobDetails, JobKey, JobName } from './work-types.js'
 
 /** Queries all members for the keys without a leader, because a former worker can still hold one. */
 async function queryUnassignedKeys(

@@ -5,21 +5,7 @@ import { WORKERS_NAMESPACE } from '../../coordination/lead-each/index.js'
 import { LEADERS_NAMESPACE } from '../../coordination/leaders.js'
 import { reservedStateOf } from '../../state/reserved.js'
 import type { OperatedCluster } from '../operated.js'
-
-/** Identifies a job: the calls of `leadEach` with one name, in one namespace. */
-export interface JobName {
-  readonly name: string
-  readonly namespace?: string | undefined
-}
-
-/** One job, without the names of its keys. */
-export interface JobSummary extends JobName {
-  readonly keys: number
-  /** The number of keys whose function runs on no member. */
-  readonly unassigned: number
-  /** The number of keys that each worker leads, in natural order of the members' names. */
-  readonly workers: readonly { readonly name: string; readonly keys: number }[]
-}
+import type { JobName, JobSummary } from './work-types.js'
 
 function censusOf(cluster: OperatedCluster): JobCensus[] {
   return takeCensus({

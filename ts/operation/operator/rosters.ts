@@ -3,29 +3,13 @@ import { attempt } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import { compareNaturally } from '../../common/natural-order.js'
 import { HashRing } from '../../coordination/ring/index.js'
-import { isMissing, listRosterMembers, type RosterMember } from '../../coordination/roster/members.js'
+import { isMissing, listRosterMembers } from '../../coordination/roster/members.js'
 import { isRosterRecord, type RosterEntry, type RosterRecord } from '../../coordination/roster/record.js'
 import { ROSTERS_NAMESPACE } from '../../coordination/roster/rosters.js'
+import type { RosterMember } from '../../coordination/roster/types.js'
 import { reservedStateOf } from '../../state/reserved.js'
 import type { OperatedCluster } from '../operated.js'
-
-/** A member of a roster, with the fraction of all keys whose first owner it is. */
-export interface SharingMember extends RosterMember {
-  readonly share: number
-  /** The share after the pending change, if there is one. */
-  readonly nextShare?: number
-}
-
-/** One roster. All lists are in natural order. */
-export interface RosterSummary {
-  readonly name: string
-  readonly version: number
-  readonly members: readonly SharingMember[]
-  /** The members that own data or are about to, but are not live. */
-  readonly missing: readonly string[]
-  /** The pending change. When it waits for no member's `fill`, it waits for a quorum to record its completion. */
-  readonly change: { readonly waitsFor: readonly string[] } | null
-}
+import type { RosterSummary } from './work-types.js'
 
 interface Shares {
   readonly version: number

@@ -2,7 +2,8 @@ import { listedKeys } from '../../coordination/lead-each/lists.js'
 import { internalsOf } from '../../internals.js'
 import type { OperatedCluster } from '../operated.js'
 import { valueBytesMaxOf } from '../value-limit.js'
-import { findJob, type JobName } from './jobs.js'
+import { findJob } from './jobs.js'
+import type { JobName } from './work-types.js'
 
 /** What one member knows about the keys of a job that have no leader. */
 export interface UnassignedKeys {
