@@ -7,7 +7,7 @@ import { isLive } from '../../common/member.js'
 import { either, isAnything, isString, listOf, oneOf, recordOf } from '../../common/shapes.js'
 import { after, performance, sleep } from '../../common/timers.js'
 import { TTL_MAX_MS } from '../../common/ttl.js'
-import { signal, timeoutMs, type WaitOptions } from '../../common/wait.js'
+import { signal, timeoutMs } from '../../common/wait.js'
 import type { PeerView } from '../../members/peer-view.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Messaging } from '../../messages/messaging.js'
@@ -20,6 +20,7 @@ import { listVoters } from '../voters.js'
 import { ClaimBatcher } from './batch.js'
 import { type ClaimRequest, Claims, type ClaimsHost, type Verdict } from './claims.js'
 import { ClaimLocks } from './locks.js'
+import type { ClaimOptions } from './options.js'
 import { ClaimPermits } from './permits.js'
 import { QuorumClaim, type QuorumHost } from './quorum.js'
 import { ClaimRequests } from './requests.js'
@@ -41,35 +42,9 @@ const DEFAULT_TIMEOUT_MS = 30_000
  */
 const MEMBER_LIST_TTL_MS = 250
 
-/**
- * Options of `claim`.
- *
- * A claim's key has 1 to 256 bytes. The key, four member names and about 150 more bytes must fit in
- * `limits.valueBytesMax`, or the call rejects with `ERR_HEARSAY_VALUE`.
- */
-export interface ClaimOptions extends WaitOptions {
-  /**
-   * How long further claims of the key fail, in milliseconds: 1 to 31,536,000,000,000. Default 3,600,000.
-   *
-   * After a very short TTL, the next claim can take a second.
-   */
-  ttlMs?: number | undefined
-  /**
-   * Replaces the quorum: how many members, including this one, must be reachable and know of the claim;
-   * otherwise it resolves to `false`. Each side of a partition with that many members can grant the key.
-   * Default: the claim needs the quorum of the locks.
-   *
-   * Use the same setting for all claims of a key.
-   */
-  minMembers?: number | undefined
-  /** Timeout in milliseconds. Default 30,000. */
-  timeoutMs?: number | undefined
-}
-
 /** The parts of a cluster that claims need. */
 export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fallbacks' | 'limitReached'> {
   view: PeerView
-  /** @internal */
   routes: PeerRoutes
   locks: Locks
   /** Called when `jobs-stopped` begins or is resolved. */
