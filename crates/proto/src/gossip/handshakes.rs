@@ -7,7 +7,7 @@ use std::sync::Arc;
 use hearsay_locks::Body;
 
 use super::Gossip;
-use crate::shared::member::{HAS_NOISE, MemberId};
+use crate::shared::member::MemberId;
 use crate::shared::wire::{HEADER_BOUND, Message};
 
 /// Returns a copy of a plaintext datagram, marked so that the host authenticates it for the process `to`
@@ -18,6 +18,12 @@ pub(crate) fn bind(plain: &[u8], to: MemberId) -> Option<Arc<[u8]>> {
 }
 
 impl Gossip {
+    /// Binds the datagrams that must not be replayed to their receiver's ID (`H6`). A host that has encryption keys
+    /// calls it before the first datagram.
+    pub fn enable_bound_datagrams(&mut self) {
+        self.binds_datagrams = true;
+    }
+
     /// The member that a stream to this address is expected to reach, or [`MemberId::NONE`] if there is none.
     /// If several members have the address, a live one is preferred, and then the newest generation.
     pub fn stream_receiver_at(&self, to: SocketAddr) -> MemberId {
@@ -45,8 +51,6 @@ impl Gossip {
             Message::WritesAbsent(_) | Message::WritesCopied(_) => true,
             _ => false,
         };
-        let has_keys =
-            self.roster.profile(self.roster.my_id()).is_some_and(|me| me.revision & HAS_NOISE != 0);
-        (needs_binding && has_keys).then_some(to)
+        (needs_binding && self.binds_datagrams).then_some(to)
     }
 }

@@ -206,6 +206,8 @@ pub struct Gossip {
     /// Total number of changes to user keys.
     changes: u64,
     is_watched: bool,
+    /// See [`Gossip::enable_bound_datagrams`].
+    binds_datagrams: bool,
     notice_limiter: NoticeLimiter,
     beats: PendingBeats,
     arriving_peers: ArrivingPeers,
@@ -289,6 +291,7 @@ impl Gossip {
             rumor_counts: RumorMetrics::default(),
             changes: 0,
             is_watched: true,
+            binds_datagrams: false,
             notice_limiter: NoticeLimiter::new(),
             beats: PendingBeats::default(),
             arriving_peers: ArrivingPeers::default(),

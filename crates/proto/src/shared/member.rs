@@ -96,9 +96,6 @@ pub const HAS_LIVENESS_CONNECTIONS: u64 = 1 << 40;
 /// Capability bit: the member has advertised an address other than its socket's, so a proxy or NAT forwards
 /// its traffic. A closed port then does not prove that the process has exited (`L14`).
 pub const IS_FORWARDED: u64 = 1 << 41;
-/// Capability bit: the member has encryption keys, uses the Noise handshake (`H1`), and accepts datagrams
-/// that are bound to its ID (`H6`).
-pub const HAS_NOISE: u64 = 1 << 42;
 /// Capability bit: the member passes the writes of lock holders on (`L35`). Only release 0.2 reads it, and
 /// sends no such writes to a member without it.
 pub const HANDS_OFF_WRITES: u64 = 1 << 44;
@@ -123,7 +120,8 @@ pub const HAS_STORAGE: u64 = 1 << 59;
 pub const SHARES_PORT: u64 = 1 << 38;
 /// Capability bit: the member polls its peers for rumors, and responds to RUMOR_POLL (`R7`, `R8`).
 pub const POLLS_RUMORS: u64 = 1 << 39;
-/// Mask of the capability bits in [`Profile::revision`].
+/// Mask of the capability bits in [`Profile::revision`]. Bits 42, 43, 61 and 62 are reserved, because earlier
+/// releases set them.
 pub const CAPABILITIES: u64 = !((1 << 32) - 1);
 
 impl Profile {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use hearsay_proto::config::Config;
 use hearsay_proto::gossip::{Gossip, Identity};
-use hearsay_proto::member::{Generation, HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_NOISE, IS_FORWARDED};
+use hearsay_proto::member::{Generation, HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, IS_FORWARDED};
 
 use super::endpoint::Endpoint;
 use super::restore::restore_rows;
@@ -68,6 +68,9 @@ impl Engine {
             gossip.await_seeds(now_since(origin));
         }
         gossip.add_capabilities(capabilities(options, endpoint));
+        if !options.keys.is_empty() {
+            gossip.enable_bound_datagrams();
+        }
         Ok(Engine { gossip, origin, store })
     }
 }
@@ -109,7 +112,6 @@ fn restore(
 fn capabilities(options: &Options, endpoint: &Endpoint) -> u64 {
     let forwarded =
         if interfaces::is_own(endpoint.advertised, endpoint.sockets.local) { 0 } else { IS_FORWARDED };
-    let noise = if options.keys.is_empty() { 0 } else { HAS_NOISE };
     let liveness_connections = if options.config.detector.lines { HAS_LIVENESS_CONNECTIONS } else { 0 };
-    HAS_LOCKS | noise | forwarded | liveness_connections
+    HAS_LOCKS | forwarded | liveness_connections
 }

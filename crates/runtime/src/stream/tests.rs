@@ -2,7 +2,7 @@
 mod common;
 
 use hearsay_proto::config::Config;
-use hearsay_proto::member::{Generation, HAS_NOISE, Incarnation, Liveness, Member, MemberId, Profile, Tags};
+use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags};
 use hearsay_proto::wire;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
@@ -49,10 +49,10 @@ impl Endpoint {
         self.streams.shared.with(|gossip, _| gossip.id()).unwrap()
     }
 
-    /// Adds a live member with the capability bits in `revision` to the roster.
-    fn add_peer(&self, address: SocketAddr, revision: u64) {
+    /// Adds a live member to the roster.
+    fn add_peer(&self, address: SocketAddr) {
         let (name, generation, tags) = (Arc::from("peer"), Generation(1), Tags::new());
-        let profile = Arc::new(Profile { name, generation, id: MemberId(77), revision, address, tags });
+        let profile = Arc::new(Profile { name, generation, id: MemberId(77), revision: 0, address, tags });
         let peer = Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive };
         self.streams.shared.with(|gossip, now| gossip.adopt(now, &[peer])).unwrap();
     }
@@ -298,10 +298,12 @@ async fn a_member_with_keys_rejects_the_salted_handshake() {
 #[tokio::test]
 async fn a_member_with_keys_offers_only_noise_even_after_a_failure() {
     const NOISE_OFFER: u8 = 2;
-    for revision in [None, Some(HAS_NOISE), Some(0)] {
+    for is_member in [false, true] {
         let (mut a, listener) = (endpoint(&[KEY]), TcpListener::bind("127.0.0.1:0").await.unwrap());
         let at = listener.local_addr().unwrap();
-        revision.into_iter().for_each(|revision| a.add_peer(at, revision));
+        if is_member {
+            a.add_peer(at);
+        }
         for stream in [2, 4] {
             let frames = a.open(stream, at);
             frames.send(a.plain(1)).await.unwrap();
