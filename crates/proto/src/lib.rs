@@ -26,7 +26,7 @@ pub use output::{CallError, Event, Output};
 pub use replication::staleness::UnverifiedValues;
 pub use replication::{relay, rumors};
 pub use shared::{
-    address, budget, bulk, config, coverage, entry, history, join_status, log_record, member,
-    messenger_interface, metrics, output, record, roster, saved_rows, seeds, wire,
+    address, budget, bulk, config, coverage, entry, history, join_status, log_record, member, member_table,
+    messenger_interface, metrics, output, record, saved_rows, seeds, wire,
 };
 pub use state::{persistence, store};

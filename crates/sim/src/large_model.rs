@@ -12,10 +12,10 @@ use hearsay_proto::Config;
 use hearsay_proto::budget::{Budget, DATAGRAM_OVERHEAD};
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, MemberId, POLLS_RUMORS, Profile};
+use hearsay_proto::member_table::MemberTable;
 use hearsay_proto::record::{Record, RecordHasher, RumorId};
 use hearsay_proto::relay::{Relay, RelayContext};
 use hearsay_proto::rng::Rng;
-use hearsay_proto::roster::Roster;
 use hearsay_proto::rumors::Rumors;
 use hearsay_proto::time::{Mono, Now, Stamp, Wall};
 use hearsay_proto::wire::{HEADER_BYTES, HEADER_RELAYS, Message, message_bytes};
@@ -83,7 +83,7 @@ enum SimEvent {
 struct LargeModel<'a> {
     config: Config,
     sites: Vec<Site>,
-    roster: &'a Roster,
+    member_table: &'a MemberTable,
     entry: Arc<Entry>,
     id: RumorId,
     queue: Queue<SimEvent>,
@@ -118,20 +118,20 @@ fn at(mono: Mono) -> Now {
 /// The membership table that all members share. A table belongs to one member, which it never draws. So that
 /// all can use it, it belongs to an additional one that has left. Therefore a member sometimes draws itself,
 /// and then sends nothing.
-pub fn roster(members: usize) -> Roster {
+pub fn member_table(members: usize) -> MemberTable {
     let hasher = RecordHasher::new("lean");
     let nobody = member(members as u64);
-    let mut roster = Roster::new(hasher, nobody, 7, members + 1, Duration::from_secs(86_400));
+    let mut member_table = MemberTable::new(hasher, nobody, 7, members + 1, Duration::from_secs(86_400));
     for number in 0..members as u64 {
-        roster.merge(at(Mono(0)), &member(number));
+        member_table.merge(at(Mono(0)), &member(number));
     }
-    roster.update_me(Mono(0), |me| me.liveness = Liveness::Left);
-    roster
+    member_table.update_me(Mono(0), |me| me.liveness = Liveness::Left);
+    member_table
 }
 
 /// Simulates one write of 64 bytes by a random member, until all members have it or nothing more is sent.
-pub fn spread(config: &Config, roster: &Roster, loss: f64, seed: u64) -> Spread {
-    let members = roster.live_count();
+pub fn spread(config: &Config, member_table: &MemberTable, loss: f64, seed: u64) -> Spread {
+    let members = member_table.live_count();
     let mut rng = Rng::from_number(seed);
     let origin = rng.below(members);
     let entry = Entry {
@@ -147,11 +147,11 @@ pub fn spread(config: &Config, roster: &Roster, loss: f64, seed: u64) -> Spread 
         has_update: false,
         timer: Mono::FAR,
     };
-    let id = roster.hasher().entry_rumor(&entry);
+    let id = member_table.hasher().entry_rumor(&entry);
     let mut model = LargeModel {
         config: config.clone(),
         sites: (0..members).map(|_| site()).collect(),
-        roster,
+        member_table,
         entry: Arc::new(entry),
         id,
         queue: Queue::new(None),
@@ -183,12 +183,12 @@ pub fn spread(config: &Config, roster: &Roster, loss: f64, seed: u64) -> Spread 
 
 impl LargeModel<'_> {
     fn parts(&mut self, site: usize) -> (&mut Relay, &mut Rumors) {
-        let LargeModel { sites, config, roster, rng, now, .. } = self;
+        let LargeModel { sites, config, member_table, rng, now, .. } = self;
         let Site { parts, budget, .. } = &mut sites[site];
         let (relay, rumors) = &mut **parts.get_or_insert_with(|| {
             let mut rumors = Rumors::new(config);
             // By this call the rumors learn the size of the cluster.
-            rumors.poll_datagram(*now, roster, budget, rng);
+            rumors.poll_datagram(*now, member_table, budget, rng);
             Box::new((Relay::new(config), rumors))
         });
         (relay, rumors)
@@ -301,7 +301,7 @@ impl LargeModel<'_> {
             let me = MemberId(site as u64 + 1);
             let view = RelayContext {
                 me,
-                roster: self.roster,
+                member_table: self.member_table,
                 is_replaced: &|_, _, _| false,
                 round_trip,
                 own_records_from: Mono(0),
@@ -309,7 +309,7 @@ impl LargeModel<'_> {
             let relayed = relay.poll_datagram(now.mono, &view, budget, &mut self.rng);
             let (to, messages) = match relayed {
                 Some(datagram) => (vec![datagram.to], datagram.messages),
-                None => match rumors.poll_datagram(now, self.roster, budget, &mut self.rng) {
+                None => match rumors.poll_datagram(now, self.member_table, budget, &mut self.rng) {
                     Some(parcel) => (parcel.to, parcel.messages),
                     None => break,
                 },

@@ -130,7 +130,7 @@ impl Cluster {
             let (hosts, founders): (Vec<usize>, Vec<MemberId>) = self
                 .processes()
                 .map(|(host, other)| (host, other.me.id))
-                .filter(|(_, id)| process.roster.is_live(*id))
+                .filter(|(_, id)| process.member_table.is_live(*id))
                 .unzip();
             let is_documented_split = self.is_documented_split(&term, &hosts);
             let has_rival = self.rivals(term.group).any(|(at, ..)| !hosts.contains(&at));
@@ -180,8 +180,8 @@ impl Cluster {
     fn has_missed_lost_seed(&self, at: usize, term: &Term) -> bool {
         let Some(process) = &self.hosts[at].process else { return false };
         let is_undetected = |id: &MemberId| {
-            process.roster.is_live(*id)
-                || process.roster.gone_since(*id).is_some_and(|since| is_recent(since, term))
+            process.member_table.is_live(*id)
+                || process.member_table.gone_since(*id).is_some_and(|since| is_recent(since, term))
         };
         let mut seeds = self.deployment.seeds_of(at).into_iter().flat_map(|seed| &self.hosts[seed].ids);
         self.deployment.form == SeedForm::Name
@@ -335,7 +335,7 @@ impl Cluster {
             process.term().and_then(|term| Some((self.checks.groups.get(&term.group)?.number, term.number)));
         let group =
             group.map_or("no group".to_owned(), |(group, term)| format!("term {term} of group {group}"));
-        let live = process.roster.live_ids().map(|id| self.label(id)).collect::<Vec<_>>().join(" ");
+        let live = process.member_table.live_ids().map(|id| self.label(id)).collect::<Vec<_>>().join(" ");
         let state = match () {
             () if process.application.updated_at > since => "has updated",
             () if !process.status().is_synced => "is not synced",

@@ -177,7 +177,8 @@ impl Cluster {
         for (side, id, address) in stopped {
             for at in 0..self.hosts.len() {
                 let host = &mut self.hosts[at];
-                let is_connected = host.process.as_ref().is_some_and(|process| process.roster.is_live(id));
+                let is_connected =
+                    host.process.as_ref().is_some_and(|process| process.member_table.is_live(id));
                 if !is_power_off && host.side == side && is_connected {
                     host.closed.push((id, address));
                 }

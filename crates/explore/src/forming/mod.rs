@@ -1,6 +1,6 @@
 //! Bounded model checking of how a cluster forms (`docs/protocol/forming.md`).
 //!
-//! Each process runs the real `Forming`, `Locks`, `Seeds` and `Roster`. The join, the failure detector and the
+//! Each process runs the real `Forming`, `Locks`, `Seeds` and `MemberTable`. The join, the failure detector and the
 //! application around them are small models. [`Bounds::search`] tries every sequence of a few faults.
 
 mod checks;

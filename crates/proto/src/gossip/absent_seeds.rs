@@ -17,7 +17,7 @@ impl Gossip {
     /// Whether this member has its cluster, and its failing seeds are probably just not running.
     pub fn tolerates_absent_seeds(&self) -> bool {
         let has_cluster = !self.lacks_cluster() && self.has_found_cluster();
-        (has_cluster || self.is_last_member()) && !self.join.seeds().has_fault(&self.roster)
+        (has_cluster || self.is_last_member()) && !self.join.seeds().has_fault(&self.member_table)
     }
 
     /// Whether any member may have left. Otherwise an absent seed has never run, and may be misspelled.
@@ -62,10 +62,10 @@ impl Gossip {
     /// Tells a younger peer that the cluster is still missing, so that the warning outlasts a rolling update.
     pub(super) fn report_seed_minority(&mut self, to: MemberId) {
         let seeds = self.join.seeds();
-        let generation = |id| self.roster.profile(id).map(|profile| profile.generation);
+        let generation = |id| self.member_table.profile(id).map(|profile| profile.generation);
         if !seeds.has_joined_established_peer()
             && self.join.is_ready()
-            && generation(to) > generation(self.roster.my_id())
+            && generation(to) > generation(self.member_table.my_id())
             && !self.has_reached_cluster()
         {
             self.post(to, Message::SeedMinority, Class::Detector);
@@ -77,6 +77,6 @@ impl Gossip {
     fn has_found_cluster(&self) -> bool {
         let seeds = self.join.seeds();
         self.has_reached_cluster()
-            || seeds.has_joined_established_peer() && seeds.has_found_peer(&self.roster)
+            || seeds.has_joined_established_peer() && seeds.has_found_peer(&self.member_table)
     }
 }

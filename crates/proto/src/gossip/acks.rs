@@ -56,7 +56,7 @@ impl Gossip {
         self.store.check_user_key(key)?;
         let newest = self.store.version_of(key);
         let requested = version.or(newest).ok_or(CallError::UnknownKey)?;
-        let key_hash = self.roster.hasher().key_hash(key);
+        let key_hash = self.member_table.hasher().key_hash(key);
         let target = Target {
             key: Arc::from(key),
             lock,
@@ -69,7 +69,7 @@ impl Gossip {
         let latest = newest.unwrap_or(requested).max(requested);
         self.expedite_write(now, key_hash);
         self.acks.set_term(self.locking.locks.term());
-        self.acks.wait(now, target, members, age(now, latest), timeout, &self.roster)
+        self.acks.wait(now, target, members, age(now, latest), timeout, &self.member_table)
     }
 
     /// Sends a key's recent local write without a collector, because a paused collector would delay it (`T19`).
@@ -77,10 +77,10 @@ impl Gossip {
         // The write may be in a batch already, so queue it again.
         if self.relay.awaits_collector()
             && let Some(entry) = self.store.entry_at(key_hash)
-            && entry.version.is_written_by(self.roster.my_id())
+            && entry.version.is_written_by(self.member_table.my_id())
             && age(now, entry.version) < EXPEDITED_WRITE_AGE_MAX
         {
-            let (id, record) = (self.roster.hasher().entry_rumor(&entry), Record::Entry(entry));
+            let (id, record) = (self.member_table.hasher().entry_rumor(&entry), Record::Entry(entry));
             if self.relay.carries(&record) {
                 self.relay.put_entry(now.mono, record, id);
             }
@@ -95,7 +95,7 @@ impl Gossip {
 
     /// Names of some live members for which a waiter of [`Gossip::spread`] is still waiting.
     pub fn missing_acknowledgements(&self, waiter: u64) -> Vec<Arc<str>> {
-        self.acks.missing(waiter, &self.roster)
+        self.acks.missing(waiter, &self.member_table)
     }
 
     /// Cancels a waiter created by [`Gossip::spread`]. No event is emitted.
@@ -104,15 +104,15 @@ impl Gossip {
     }
 
     fn rumor_id_of_version(&self, key: &[u8], version: Version) -> RumorId {
-        let hasher = self.roster.hasher();
+        let hasher = self.member_table.hasher();
         hasher.version(hasher.key_hash(key), key, version).rumor()
     }
 
     pub(super) fn acks_timeout(&mut self, now: Now) {
-        let (store, hasher) = (&self.store, self.roster.hasher());
+        let (store, hasher) = (&self.store, self.member_table.hasher());
         self.acks.set_term(self.locking.locks.term());
-        let (me, is_behind) = (self.roster.my_id(), self.health.clocks.is_behind());
-        self.acks.handle_timeout(now, &self.roster, &mut self.rng, |Target { key, asked, .. }| {
+        let (me, is_behind) = (self.member_table.my_id(), self.health.clocks.is_behind());
+        self.acks.handle_timeout(now, &self.member_table, &mut self.rng, |Target { key, asked, .. }| {
             // With a slow clock, a peer's version that outranks the awaited one can be the earlier write.
             let newest = store.version_of(key).filter(|newest| !is_behind || newest.is_written_by(me))?;
             let is_newer = store.ranking.compare(now.wall, newest, asked.version).is_gt();
@@ -125,7 +125,7 @@ impl Gossip {
     fn may_precede_write_of(&self, peer: MemberId, winner: Version) -> bool {
         let clocks = &self.health.clocks;
         // All peers look slow to a member with a fast clock, but their writes are in order among themselves.
-        let is_skewed = || !clocks.is_ahead_of_majority() || winner.is_written_by(self.roster.my_id());
+        let is_skewed = || !clocks.is_ahead_of_majority() || winner.is_written_by(self.member_table.my_id());
         clocks.is_peer_behind(peer) && !winner.is_written_by(peer) && is_skewed()
     }
 
@@ -140,7 +140,7 @@ impl Gossip {
     pub(super) fn acknowledge_entry(&mut self, now: Now, entry: &Entry) {
         let compare = |asked| self.store.ranking.compare(now.wall, entry.version, asked);
         if self.acks.has_pending_polls() {
-            let hash = self.roster.hasher().entry(entry);
+            let hash = self.member_table.hasher().entry(entry);
             for (to, polled) in self.acks.take_key_requesters(hash.key_hash, |asked| compare(asked).is_ge()) {
                 if !self.may_precede_write_of(to, entry.version) {
                     self.post(to, Message::Seen(vec![polled]), Class::Entries);
@@ -149,14 +149,14 @@ impl Gossip {
             let id = hash.rumor();
             for to in self.acks.take_requesters(id) {
                 let writer = self.writer_of(entry.version);
-                self.handover.record_confirmed(to, writer, entry.version.stamp, &self.roster);
+                self.handover.record_confirmed(to, writer, entry.version.stamp, &self.member_table);
                 self.post(to, Message::Seen(vec![id]), Class::Entries);
             }
         }
     }
 
     pub(super) fn handle_poll(&mut self, now: Now, from: MemberId, ids: Vec<RumorId>) {
-        self.roster.index_rumors();
+        self.member_table.index_rumors();
         if self.handle_handover_poll(from, &ids) {
             return;
         }
@@ -191,8 +191,8 @@ impl Gossip {
     pub(super) fn handle_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         self.rumors.handle_seen(ids);
         // A late acknowledgement from a member that is gone must not replace that of a live one.
-        if self.roster.is_live(from) {
-            self.acks.handle_seen(from, ids, &self.roster);
+        if self.member_table.is_live(from) {
+            self.acks.handle_seen(from, ids, &self.member_table);
         }
         self.with_updates(now, |updates, cx| updates.handle_seen(cx, from, ids));
         self.handover.handle_seen(now.mono, from, ids);

@@ -19,7 +19,7 @@ impl Gossip {
     /// `Event::AddressChosen` reports the first choice and each change.
     pub fn handle_local(&mut self, now: Now, local: Local) {
         if self.check_can_write().is_ok() {
-            let me = self.roster.me().address();
+            let me = self.member_table.me().address();
             // Another worker may have moved to a new interface before this member has noticed it.
             let alone = self.remote_peers().filter_map(|id| self.address_of(id)).all(|at| local.has(at.ip()));
             let choice = self.own_address.handle_local(now.mono, local, me, alone);
@@ -32,7 +32,7 @@ impl Gossip {
 
     /// Whether this member has peers, and all of them run on its machine.
     fn is_one_machine(&self) -> bool {
-        let (me, members) = (self.roster.me().address().ip(), self.roster.not_left(true));
+        let (me, members) = (self.member_table.me().address().ip(), self.member_table.not_left(true));
         let is_here = |ip: IpAddr| ip == me || ip.is_loopback();
         members.len() > 1 && members.iter().all(|member| is_here(member.address().ip()))
     }
@@ -40,25 +40,26 @@ impl Gossip {
     /// Sends this member's record to the peers that shared its former IP address. They have moved with the
     /// machine, so gossip would not reach them at the addresses that they advertise.
     fn announce_move_to_neighbors(&mut self, former: SocketAddr) {
-        let me = self.roster.me();
+        let me = self.member_table.me();
         if me.address().ip() == former.ip() {
             return;
         }
-        for peer in self.roster.not_left(true).iter().filter(|peer| peer.address().ip() == former.ip()) {
+        for peer in self.member_table.not_left(true).iter().filter(|peer| peer.address().ip() == former.ip())
+        {
             let to = SocketAddr::new(me.address().ip(), peer.address().port());
             self.post_to(to, Message::Record { hop: 0, record: Record::Member(me.clone()) }, Class::Members);
         }
     }
 
     fn is_alone(&self) -> bool {
-        self.roster.live_count() <= 1
+        self.member_table.live_count() <= 1
     }
 
     /// The live peers on other machines. A peer on this machine reaches every local address, so it cannot tell
     /// which one to advertise.
     fn remote_peers(&self) -> impl Iterator<Item = MemberId> {
         let is_remote = |id| self.address_of(id).is_some_and(|at| !self.own_address.is_own(at));
-        self.roster.live_ids().filter(move |&id| id != self.roster.my_id() && is_remote(id))
+        self.member_table.live_ids().filter(move |&id| id != self.member_table.my_id() && is_remote(id))
     }
 
     /// Advertises the chosen address, if any, and notifies the user.
@@ -80,7 +81,7 @@ impl Gossip {
     /// advertised address, `recorded`. If both members use loopback, the datagram's `source` is used instead,
     /// because some systems do not deliver from loopback to other interfaces.
     pub(super) fn response_address(&self, recorded: SocketAddr, source: SocketAddr) -> SocketAddr {
-        let is_local = self.roster.me().address().ip().is_loopback() && source.ip().is_loopback();
+        let is_local = self.member_table.me().address().ip().is_loopback() && source.ip().is_loopback();
         if is_local && !recorded.ip().is_loopback() && source.port() == recorded.port() {
             source
         } else {
@@ -99,7 +100,7 @@ impl Gossip {
         claimed: Option<SocketAddr>,
         messages: &[Message],
     ) {
-        let is_unknown = self.roster.liveness(sender).is_none();
+        let is_unknown = self.member_table.liveness(sender).is_none();
         if let Some(claimed) = claimed.filter(|_| self.is_alone()) {
             // A lone member asks the joining member at which address it is reachable. The answer arrives with
             // the next HELLO, in time to be used in the WELCOME.
@@ -108,11 +109,11 @@ impl Gossip {
         for message in messages {
             let &Message::Reach { asks, nonce, to } = message else { continue };
             if !asks {
-                let (me, alone) = (self.roster.me().address(), self.is_alone());
+                let (me, alone) = (self.member_table.me().address(), self.is_alone());
                 let choice = self.own_address.handle_answer(now.mono, nonce, to, me, alone);
                 self.apply_address_choice(now, choice);
             } else if !is_unknown || self.own_address.may_answer_unknown_sender(now.mono) {
-                let recorded = claimed.or_else(|| Some(self.roster.profile(sender)?.address));
+                let recorded = claimed.or_else(|| Some(self.member_table.profile(sender)?.address));
                 // Respond to the advertised address first, so that the peer keeps it if both addresses work.
                 for to in recorded.into_iter().filter(|&r| r != from).chain([from]) {
                     self.post_to(to, Message::Reach { asks: false, nonce, to }, Class::Detector);
@@ -129,12 +130,12 @@ impl Gossip {
     }
 
     pub(super) fn address_timeout(&mut self, now: Now) {
-        let choice = self.own_address.finish_vote(now.mono, self.roster.me().address());
+        let choice = self.own_address.finish_vote(now.mono, self.member_table.me().address());
         self.apply_address_choice(now, choice);
         let alone = self.remote_peers().next().is_none();
         if self.own_address.start_vote_if_due(now.mono, alone) {
             let voters: Vec<MemberId> = self.remote_peers().collect();
-            for id in self.roster.pick(&mut self.rng, VOTERS, |id| voters.contains(&id)) {
+            for id in self.member_table.pick(&mut self.rng, VOTERS, |id| voters.contains(&id)) {
                 let Some(to) = self.address_of(id) else { continue };
                 if let Some(query) = self.own_address.next_query(now.mono, to, true, &mut self.rng) {
                     self.post_to(to, query, Class::Detector);

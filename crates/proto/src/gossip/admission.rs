@@ -27,8 +27,8 @@ impl Gossip {
         if self.leave.has_begun() {
             return;
         }
-        let (roster, rng) = (&self.roster, &mut self.rng);
-        let verdict = self.join.handle_hello(now, cookie, spread, member, from.cluster, roster, rng);
+        let (member_table, rng) = (&self.member_table, &mut self.rng);
+        let verdict = self.join.handle_hello(now, cookie, spread, member, from.cluster, member_table, rng);
         let at = self.response_address(member.address(), from.address);
         match verdict {
             // The joining member's clock is too skewed to exchange records or entries. Do not admit it, but
@@ -36,7 +36,9 @@ impl Gossip {
             HelloVerdict::Accept { .. }
                 if self.health.clocks.check_excessive_skew(now, member, from.wall_ms) =>
             {
-                if let Some(welcome) = self.join.welcome(now, member.id(), 0, &self.roster, &mut self.rng) {
+                if let Some(welcome) =
+                    self.join.welcome(now, member.id(), 0, &self.member_table, &mut self.rng)
+                {
                     self.send_join_message(now, member.address(), at, welcome);
                 }
             }
@@ -46,8 +48,9 @@ impl Gossip {
                 // downloads the state anyway, or if a known peer could hold no lock without this member.
                 let has_cluster =
                     from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
-                let has_needed_me = self.roster.liveness(member.id()).is_some() && self.is_in_every_quorum();
-                let is_alone = self.roster.live_count() == 1 && !self.join.is_joining();
+                let has_needed_me =
+                    self.member_table.liveness(member.id()).is_some() && self.is_in_every_quorum();
+                let is_alone = self.member_table.live_count() == 1 && !self.join.is_joining();
                 let was_absent = has_cluster && is_alone && !has_needed_me;
                 // Peers that were told of this caller wait for its record (`L17`).
                 let is_awaited = has_cluster
@@ -67,21 +70,21 @@ impl Gossip {
     /// If the response (WELCOME) cannot be sent yet, an unknown member is not added either, and will retry.
     /// Otherwise peers would send heartbeats to a member that does not know them, and would declare it dead.
     pub(super) fn admit_member(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
-        let is_unknown = self.roster.liveness(member.id()).is_none();
-        if is_unknown && self.detector.delays_join(now.mono, member, at, &self.roster) {
+        let is_unknown = self.member_table.liveness(member.id()).is_none();
+        if is_unknown && self.detector.delays_join(now.mono, member, at, &self.member_table) {
             return;
         }
         if self.reject_loopback_join(member, at) {
             return;
         }
         let bytes = self.store.bytes();
-        let welcome = self.join.welcome(now, member.id(), bytes, &self.roster, &mut self.rng);
+        let welcome = self.join.welcome(now, member.id(), bytes, &self.member_table, &mut self.rng);
         if is_unknown && welcome.is_none() {
             return;
         }
         self.merge_member(now, member, Source::Quiet);
-        let Some(known) = self.roster.get(member.id()) else {
-            if self.roster.is_full() {
+        let Some(known) = self.member_table.get(member.id()) else {
+            if self.member_table.is_full() {
                 self.reject_join_as_full(now, member);
             }
             return;
@@ -97,7 +100,7 @@ impl Gossip {
             );
         }
         if spread {
-            let id = self.roster.hasher().member_rumor(&known.profile);
+            let id = self.member_table.hasher().member_rumor(&known.profile);
             self.replicate_member_record(now, known, id, false);
         }
         // Contact the new member once. No peer monitors it before its first heartbeats, so an early crash
@@ -125,22 +128,22 @@ impl Gossip {
             return;
         }
         // A restarted seed also joins by answering a call. It knows this member now, so it forms no group alone.
-        if self.roster.liveness(member.id()).is_none()
+        if self.member_table.liveness(member.id()).is_none()
             && !self.join.is_joining()
             && self.join.has_pending_hello(now, from.address)
-            && self.detector.delays_join(now.mono, member, from.address, &self.roster)
+            && self.detector.delays_join(now.mono, member, from.address, &self.member_table)
         {
             return;
         }
         let round_trip = self.join.handshake_round_trip(now.mono, from.address);
-        let verdict = self.join.handle_welcome(now, from.address, member, peers, cluster, &self.roster);
+        let verdict = self.join.handle_welcome(now, from.address, member, peers, cluster, &self.member_table);
         match verdict {
             WelcomeVerdict::Ignored => {}
             WelcomeVerdict::Join => {
                 self.merge_member(now, member, Source::Quiet);
-                self.detector.assume_round_trip(now.mono, member.id(), round_trip, &self.roster);
+                self.detector.assume_round_trip(now.mono, member.id(), round_trip, &self.member_table);
                 if from.is_complete {
-                    self.join.offer_source(now.mono, member, round_trip, &self.roster);
+                    self.join.offer_source(now.mono, member, round_trip, &self.member_table);
                 }
             }
             WelcomeVerdict::Contact => {

@@ -26,7 +26,7 @@ impl Gossip {
 
     /// The live peers that have reported a blocked event loop.
     pub fn blocked_peers(&self) -> impl Iterator<Item = (&Profile, BlockReport)> {
-        self.blocked.reports().filter_map(|(id, report)| Some((&**self.roster.profile(id)?, report)))
+        self.blocked.reports().filter_map(|(id, report)| Some((&**self.member_table.profile(id)?, report)))
     }
 
     /// The blocks of this member's own event loop.
@@ -35,14 +35,14 @@ impl Gossip {
     }
 
     pub(super) fn handle_loop_status(&mut self, now: Now, from: MemberId, status: LoopStatus) {
-        if self.roster.is_live(from) {
+        if self.member_table.is_live(from) {
             self.blocked.handle_status(now.mono, from, status);
             self.flush_blocked();
         }
     }
 
     pub(super) fn blocked_timeout(&mut self, now: Now) {
-        self.blocked.handle_timeout(now.mono, &self.roster, &mut self.rng);
+        self.blocked.handle_timeout(now.mono, &self.member_table, &mut self.rng);
         self.flush_blocked();
     }
 

@@ -15,23 +15,23 @@ use crate::shared::bulk::{BulkStreams, StreamState};
 use crate::shared::config::Config;
 use crate::shared::entry::EntryRef;
 use crate::shared::member::{COLLECTS_BATCHES, MemberId, REPAIRS_BY_STREAM, TAKES_BATCHES};
+use crate::shared::member_table::MemberTable;
 use crate::shared::output::StreamId;
 use crate::shared::record::{Record, Tree};
-use crate::shared::roster::Roster;
 use crate::shared::wire::{Message, Span, append_to_batch, decode_batch};
 use crate::time::{Mono, Now};
 
 struct Streams<'a> {
     now: Mono,
     transfer: &'a mut Transfer,
-    roster: &'a Roster,
+    member_table: &'a MemberTable,
     round_trips: &'a RoundTrips,
 }
 
 impl BulkStreams for Streams<'_> {
     fn open(&mut self, to: MemberId, capability: u64) -> Option<StreamId> {
-        let capable = |id| self.roster.profile(id).filter(|profile| profile.revision & capability != 0);
-        capable(self.roster.my_id())?;
+        let capable = |id| self.member_table.profile(id).filter(|profile| profile.revision & capability != 0);
+        capable(self.member_table.my_id())?;
         self.transfer.stream_to(self.now, capable(to)?.address)
     }
 
@@ -75,9 +75,9 @@ pub(super) fn is_session_message(message: &Message) -> bool {
     )
 }
 
-fn acknowledge_batches(now: Now, relay: &mut Relay, transfer: &mut Transfer, roster: &Roster) {
+fn acknowledge_batches(now: Now, relay: &mut Relay, transfer: &mut Transfer, member_table: &MemberTable) {
     for (stream, refused) in relay.take_due_batch_acks() {
-        transfer.reply(now, stream, Message::BatchAck { refused }, roster);
+        transfer.reply(now, stream, Message::BatchAck { refused }, member_table);
     }
 }
 
@@ -89,11 +89,12 @@ impl Gossip {
         if self.leave.has_begun() {
             self.relay.expedite_writes();
         }
-        let Gossip { relay, sync, transfer, roster, store, index, detector, .. } = self;
-        let mut streams = Streams { now: now.mono, transfer, roster, round_trips: detector.round_trips() };
-        relay.send_batches(now.mono, roster, own_records_from, &mut streams);
-        acknowledge_batches(now, relay, streams.transfer, roster);
-        let mut find = |id| find_for_repair(store, roster, index, id);
+        let Gossip { relay, sync, transfer, member_table, store, index, detector, .. } = self;
+        let mut streams =
+            Streams { now: now.mono, transfer, member_table, round_trips: detector.round_trips() };
+        relay.send_batches(now.mono, member_table, own_records_from, &mut streams);
+        acknowledge_batches(now, relay, streams.transfer, member_table);
+        let mut find = |id| find_for_repair(store, member_table, index, id);
         sync.send_frames(now, &mut streams, &mut RepairSource { find: &mut find, max_payload: &mut |_| 0 })
             || self.transfer.has_work()
     }
@@ -110,11 +111,16 @@ impl Gossip {
     ) {
         let Ok(entries) = decode_batch(&encoded) else {
             self.traffic.dropped_malformed += 1;
-            return self.transfer.refuse(now, stream, &self.roster);
+            return self.transfer.refuse(now, stream, &self.member_table);
         };
         for of_writer in entries.chunk_by(|a, b| a.version.writer == b.version.writer) {
             if let Some(first) = of_writer.first() {
-                self.relay.count_batch_arrival(now.mono, &self.roster, first.version.writer, of_writer.len());
+                self.relay.count_batch_arrival(
+                    now.mono,
+                    &self.member_table,
+                    first.version.writer,
+                    of_writer.len(),
+                );
             }
         }
         if let Some(first) = entries.first().filter(|_| self.detector.round_trips().farthest().is_far()) {
@@ -131,8 +137,8 @@ impl Gossip {
         let lacks_room = !self.merge_entries(now, from, &entries, Source::Quiet) && span.is_none();
         // The batch may be a backup, which its writer must then send elsewhere (`T19`).
         let task = if lacks_room { BatchTask::Refuse } else { task };
-        self.relay.handle_batch(now.mono, &self.roster, stream, task);
-        acknowledge_batches(now, &mut self.relay, &mut self.transfer, &self.roster);
+        self.relay.handle_batch(now.mono, &self.member_table, stream, task);
+        acknowledge_batches(now, &mut self.relay, &mut self.transfer, &self.member_table);
     }
 
     /// Whether batches that are still in flight probably explain why the entries differ from a peer's (`S2`).

@@ -28,6 +28,6 @@ impl Gossip {
     /// [`HAS_LIVENESS_CONNECTIONS`](crate::shared::member::HAS_LIVENESS_CONNECTIONS) or
     /// [`IS_FORWARDED`](crate::shared::member::IS_FORWARDED). Call it before the record is sent to any peer.
     pub fn add_capabilities(&mut self, bits: u64) {
-        self.roster.update_me(Mono(0), |me| Arc::make_mut(&mut me.profile).revision |= bits);
+        self.member_table.update_me(Mono(0), |me| Arc::make_mut(&mut me.profile).revision |= bits);
     }
 }

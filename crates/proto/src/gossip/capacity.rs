@@ -40,7 +40,7 @@ impl Gossip {
     /// Reminds the writers of rejected entries that this member's store is still full. The reminders are
     /// rate-limited. The host calls this every second or two while the store is full.
     pub fn repeat_store_full(&mut self, now: Now) {
-        for writer in self.health.capacity.take_due_notices(now.mono, &self.roster) {
+        for writer in self.health.capacity.take_due_notices(now.mono, &self.member_table) {
             self.post(writer, Message::StoreFull, Class::Members);
         }
     }
@@ -84,7 +84,7 @@ impl Gossip {
     /// Counts a replicated entry that did not fit in the store, and notifies its writer.
     pub(super) fn record_rejected_write(&mut self, now: Now, writer: MemberId) {
         self.health.capacity.record_missing_entry(now);
-        if self.health.capacity.record_refused(now.mono, writer, &self.roster) {
+        if self.health.capacity.record_refused(now.mono, writer, &self.member_table) {
             self.post(writer, Message::StoreFull, Class::Members);
         }
     }

@@ -28,8 +28,8 @@ impl Gossip {
 
     /// Records that the peer `id` has the writes for which this member has begun to wait.
     pub(super) fn add_catch_up_source(&mut self, now: Now, id: MemberId) {
-        if id != self.roster.my_id() && self.roster.is_live(id) {
-            self.catch_up.add_source(now.mono, id, self.roster.live_count(), &mut self.rng);
+        if id != self.member_table.my_id() && self.member_table.is_live(id) {
+            self.catch_up.add_source(now.mono, id, self.member_table.live_count(), &mut self.rng);
         }
     }
 
@@ -39,14 +39,18 @@ impl Gossip {
         let Some(term) = self.locking.locks.term().filter(|_| catch_up.may_lack_lock_writes(now.mono)) else {
             return;
         };
-        for &id in term.voters.iter().filter(|id| **id != self.roster.my_id() && self.roster.is_live(**id)) {
-            catch_up.add_voter(now.mono, id, self.roster.live_count(), &mut self.rng);
+        for &id in term
+            .voters
+            .iter()
+            .filter(|id| **id != self.member_table.my_id() && self.member_table.is_live(**id))
+        {
+            catch_up.add_voter(now.mono, id, self.member_table.live_count(), &mut self.rng);
         }
     }
 
     /// Whether every quorum of the voters includes this member, so that no lock was held without it.
     pub(super) fn is_in_every_quorum(&self) -> bool {
-        let is_other = |id| id != self.roster.my_id();
+        let is_other = |id| id != self.member_table.my_id();
         self.locks_term().is_some_and(|term| !term.is_quorum(&BTreeSet::new(), is_other))
     }
 
@@ -57,7 +61,7 @@ impl Gossip {
             || self.forming.missed_updates().is_cut_off()
             || self
                 .locks_term()
-                .is_some_and(|term| self.roster.liveness(term.coordinator) == Some(Liveness::Dead))
+                .is_some_and(|term| self.member_table.liveness(term.coordinator) == Some(Liveness::Dead))
     }
 
     /// Makes locks wait until this member has the writes that lock holders have made up to now.
@@ -69,13 +73,14 @@ impl Gossip {
 
     fn has_new_gap(&self) -> bool {
         self.locks_term()
-            .is_some_and(|term| self.forming.missed_updates().has_new_gap(self.roster.my_id(), term))
+            .is_some_and(|term| self.forming.missed_updates().has_new_gap(self.member_table.my_id(), term))
     }
 
     /// Makes locks wait if this member has become stale (`U13`), and reaches the voters again. An earlier wait would
     /// omit later writes, and would hide the lack of a quorum from callers.
     pub(super) fn catch_up_on_contact(&mut self, now: Now) {
-        let is_reachable = |term: &Term| term.is_quorum(&BTreeSet::new(), |id| self.roster.is_alive(id));
+        let is_reachable =
+            |term: &Term| term.is_quorum(&BTreeSet::new(), |id| self.member_table.is_alive(id));
         if self.has_new_gap() && self.locks_term().is_some_and(is_reachable) {
             self.forming.record_lock_wait();
             self.begin_lock_wait(now);
@@ -86,7 +91,7 @@ impl Gossip {
     pub(super) fn catch_up_on_grant(&mut self, now: Now) {
         if self.has_new_gap() {
             self.forming.record_lock_wait();
-            if self.roster.live_count() > 1 || self.holds_lock_from_peer() {
+            if self.member_table.live_count() > 1 || self.holds_lock_from_peer() {
                 self.begin_lock_wait(now);
             }
         }
@@ -96,7 +101,7 @@ impl Gossip {
     /// table says.
     pub(super) fn holds_lock_from_peer(&self) -> bool {
         self.locking.locks.holds_any()
-            && self.locks_term().is_some_and(|term| term.coordinator != self.roster.my_id())
+            && self.locks_term().is_some_and(|term| term.coordinator != self.member_table.my_id())
     }
 
     /// Makes locks wait if the group of voters that this member has just learned of has worked without it. A joining
@@ -104,7 +109,7 @@ impl Gossip {
     pub(super) fn catch_up_with_new_group(&mut self, now: Now, had_group: bool) {
         let Some(term) = self.locks_term().filter(|_| self.join.is_ready()) else { return };
         let bootstrapped_at = term.bootstrapped_at_ms();
-        if !had_group && bootstrapped_at < self.roster.me().profile.generation.0 {
+        if !had_group && bootstrapped_at < self.member_table.me().profile.generation.0 {
             // It got its state only from other restarted seeds.
             self.record_missed_writes(now);
         } else if Duration::from_millis(now.wall.0.saturating_sub(bootstrapped_at)) > NEW_GROUP_AGE_MAX {
@@ -134,7 +139,8 @@ impl Gossip {
         if self.catch_up.is_heal_overdue(now.mono) {
             self.report_heal(now);
         }
-        let source = self.catch_up.take_due_comparison(now.mono, self.roster.live_count(), &mut self.rng);
+        let source =
+            self.catch_up.take_due_comparison(now.mono, self.member_table.live_count(), &mut self.rng);
         if let Some(source) = source.filter(|_| !self.leave.has_begun()) {
             self.detector.confirm(now, source);
         }

@@ -7,8 +7,8 @@ use super::notice_limiter::Notice;
 use crate::membership::join::JoinAction;
 use crate::shared::budget::Class;
 use crate::shared::member::{Generation, MemberId};
+use crate::shared::member_table::GENERATION_AHEAD_MAX;
 use crate::shared::output::Event;
-use crate::shared::roster::GENERATION_AHEAD_MAX;
 use crate::shared::wire::Message;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Stamp};
 
@@ -16,11 +16,11 @@ impl Gossip {
     /// Resets this member's generation (its start time) if that lies far in the future and there are no live
     /// peers. This happens after a start with a fast clock, and makes peers reject the member's join.
     pub(crate) fn reset_future_generation(&mut self, now: Now) {
-        if self.roster.live_count() > 1 {
+        if self.member_table.live_count() > 1 {
             return;
         }
         let latest = now.wall.0.saturating_add(GENERATION_AHEAD_MAX.as_millis() as u64 / 2);
-        if self.roster.profile(self.roster.my_id()).is_some_and(|me| me.generation.0 > latest) {
+        if self.member_table.profile(self.member_table.my_id()).is_some_and(|me| me.generation.0 > latest) {
             self.run_join_action(now, JoinAction::Renew { generation: Generation(now.wall.0) });
             self.run_join_action(now, JoinAction::StartDetector);
         }

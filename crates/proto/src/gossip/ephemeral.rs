@@ -27,7 +27,7 @@ const RENEW_BATCH_MAX: usize = 64;
 pub(super) struct Ephemerals {
     /// The member table's change counter when the store was last told which writers are live. If the counter
     /// has changed, the store must be told again.
-    roster_changes: Option<u64>,
+    member_table_changes: Option<u64>,
     /// Values that this member wrote under a previous ID and has not rewritten yet.
     orphans: BTreeMap<Key, Arc<Entry>>,
     /// Values from `orphans` that did not fit in the store when they were rewritten. They are all retried at
@@ -54,7 +54,7 @@ impl Gossip {
     /// Same as [`Gossip::set`].
     pub fn set_ephemeral(&mut self, now: Now, key: &[u8], value: Arc<[u8]>) -> Result<Written, CallError> {
         self.check_can_write()?;
-        let me = self.roster.my_id();
+        let me = self.member_table.my_id();
         self.expect_writer(me);
         let had_value = self.store.is_known_to_watchers(key);
         let entry = self.store.set_ephemeral(now, key, value, me)?;
@@ -67,13 +67,13 @@ impl Gossip {
     /// Tells the store whether `writer` is live, which decides whether its ephemeral values are visible. Call
     /// it before writing or merging an ephemeral entry of that writer.
     pub(crate) fn expect_writer(&mut self, writer: MemberId) {
-        self.store.expect_writer(writer, self.roster.is_live(writer));
+        self.store.expect_writer(writer, self.member_table.is_live(writer));
     }
 
     /// Notifies watchers of a new entry. An ephemeral entry whose writer is not live has no visible value, so
     /// it is reported as the removal of the previous value.
     pub(crate) fn emit_stored_entry(&mut self, entry: &Arc<Entry>, had_value: bool) {
-        if entry.is_ephemeral() && !self.roster.is_live(entry.version.writer) {
+        if entry.is_ephemeral() && !self.member_table.is_live(entry.version.writer) {
             let tombstone_entry = Entry { value: Arc::default(), tombstone: true, ..(**entry).clone() };
             self.emit_change(&Arc::new(tombstone_entry), had_value);
         } else {
@@ -83,9 +83,9 @@ impl Gossip {
 
     /// Updates which ephemeral values are visible, if the member table has changed since the last call.
     pub(crate) fn update_writers(&mut self) {
-        let changes = Some(self.roster.changes());
-        if self.ephemerals.roster_changes != changes {
-            self.ephemerals.roster_changes = changes;
+        let changes = Some(self.member_table.changes());
+        if self.ephemerals.member_table_changes != changes {
+            self.ephemerals.member_table_changes = changes;
             self.update_live_writers();
         }
     }
@@ -93,13 +93,13 @@ impl Gossip {
     /// Makes the store hide the ephemeral values of writers that are gone, and show those of writers that
     /// have returned.
     pub(crate) fn update_live_writers(&mut self) {
-        let roster = &self.roster;
-        self.store.update_writers(&|id| roster.is_live(id));
+        let member_table = &self.member_table;
+        self.store.update_writers(&|id| member_table.is_live(id));
     }
 
     /// Queues this member's ephemeral values for rewriting under a new ID. Call it before the ID changes.
     pub(crate) fn queue_ephemerals_for_rewrite(&mut self) {
-        let own = self.store.ephemerals_of(self.roster.my_id());
+        let own = self.store.ephemerals_of(self.member_table.my_id());
         self.ephemerals.orphans.extend(own.into_iter().map(|entry| (entry.key.clone(), entry)));
     }
 

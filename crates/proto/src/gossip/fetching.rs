@@ -21,7 +21,7 @@ impl Gossip {
         large: bool,
         ids: &[RumorId],
     ) {
-        self.roster.index_rumors();
+        self.member_table.index_rumors();
         // Do not look up small records that anti-entropy announces. Anti-entropy looks them up itself, and
         // one frame can announce thousands.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
@@ -30,7 +30,7 @@ impl Gossip {
         // They would compete for bandwidth, and add to the entries to hand over.
         if large && (repair || !self.handover.is_pending()) {
             for &id in &unknown {
-                self.transfer.handle_announced(now, from, id, repair, &self.roster);
+                self.transfer.handle_announced(now, from, id, repair, &self.member_table);
             }
         }
         // A full anti-entropy session also fetches records whose IDs are already known, because two different
@@ -38,13 +38,13 @@ impl Gossip {
         // repair in progress.
         if large && repair && self.sync.is_full_exchange_with(from) {
             for &id in &known {
-                self.transfer.handle_announced(now, from, id, false, &self.roster);
+                self.transfer.handle_announced(now, from, id, false, &self.member_table);
             }
         }
         if repair {
-            let (store, roster) = (&self.store, &self.roster);
+            let (store, member_table) = (&self.store, &self.member_table);
             let mut known = |id| match store.known(id) {
-                Known::No if !large && roster.find_rumor(id).is_some() => Known::Yes,
+                Known::No if !large && member_table.find_rumor(id).is_some() => Known::Yes,
                 other => other,
             };
             self.sync.handle_ihave(now, from, large, ids, &mut known);
@@ -57,12 +57,12 @@ impl Gossip {
 
     pub(super) fn handle_want(&mut self, now: Now, from: MemberId, repair: bool, ids: &[RumorId]) {
         self.record_requests_for_mtu(from, ids);
-        self.roster.index_rumors();
+        self.member_table.index_rumors();
         if repair {
             self.sync.handle_want(now, from, ids);
         } else {
-            let (store, roster) = (&self.store, &self.roster);
-            let mut find = |id| find_record(store, roster, id).or_else(|| guess_successor(store, id));
+            let (store, member_table) = (&self.store, &self.member_table);
+            let mut find = |id| find_record(store, member_table, id).or_else(|| guess_successor(store, id));
             self.rumors.handle_want(now, from, ids, &mut self.budget, &mut find);
         }
     }
@@ -71,7 +71,7 @@ impl Gossip {
         let allowance = self.budget.available(now.mono, Class::Members);
         let detector = &self.detector;
         let claim_of = |id| detector.claim_of(id);
-        let pages = self.join.serve_pull(now, tree, cursor, allowance, &self.roster, &claim_of);
+        let pages = self.join.serve_pull(now, tree, cursor, allowance, &self.member_table, &claim_of);
         for page in pages {
             self.post(from, page, Class::Members);
         }
@@ -93,7 +93,7 @@ impl Gossip {
                 self.join.record_entry(stamp);
             }
         }
-        let progress = self.join.handle_page(now, from, page, &self.roster);
+        let progress = self.join.handle_page(now, from, page, &self.member_table);
         if progress == PullProgress::Ignored {
             return;
         }

@@ -18,7 +18,7 @@ impl Gossip {
             return;
         }
         let Some(decoded) = self.decode(plain, Framing::Frame) else {
-            self.transfer.refuse(now, stream, &self.roster);
+            self.transfer.refuse(now, stream, &self.member_table);
             return;
         };
         self.traffic.frames_received += 1;
@@ -26,20 +26,21 @@ impl Gossip {
         self.traffic.frame_bytes_received += plain.len() as u64;
         let sender = decoded.header.sender;
         // A probe through a load balancer can reach its own sender, and a closed stream would look like a wrong key.
-        if sender == self.roster.my_id() && !matches!(decoded.messages.as_slice(), [Message::Inquiry { .. }])
+        if sender == self.member_table.my_id()
+            && !matches!(decoded.messages.as_slice(), [Message::Inquiry { .. }])
         {
             self.traffic.dropped_own += 1;
-            self.transfer.refuse(now, stream, &self.roster);
+            self.transfer.refuse(now, stream, &self.member_table);
             return;
         }
         self.join.handle_sender_alive(now, sender);
         if let [Message::Inquiry { name, address }] = decoded.messages.as_slice() {
             self.handle_inquiry(now, stream, name.clone(), *address);
-            self.transfer.refuse(now, stream, &self.roster);
+            self.transfer.refuse(now, stream, &self.member_table);
             return;
         }
-        let Some(address) = self.roster.profile(sender).map(|p| p.address) else {
-            self.transfer.refuse(now, stream, &self.roster);
+        let Some(address) = self.member_table.profile(sender).map(|p| p.address) else {
+            self.transfer.refuse(now, stream, &self.member_table);
             return;
         };
         let is_ready = decoded.header.flags & HEADER_UNREADY == 0;
@@ -61,7 +62,7 @@ impl Gossip {
             if matches!(message, Message::Want { repair: true, .. }) {
                 self.sync.record_large_fetch_progress();
             }
-            match self.transfer.handle_message(now, stream, sender, message, &self.roster) {
+            match self.transfer.handle_message(now, stream, sender, message, &self.member_table) {
                 Delivered::Nothing => {}
                 Delivered::OversizedEntry { wanted_key_hash } => {
                     self.health.capacity.record_missing_entry(now);
@@ -80,7 +81,7 @@ impl Gossip {
                     self.handle_batch(now, stream, sender, span, entries);
                 }
                 Delivered::Message(Message::BatchAck { refused }) => {
-                    self.relay.handle_batch_ack(now.mono, self.roster.my_id(), sender, stream, refused);
+                    self.relay.handle_batch_ack(now.mono, self.member_table.my_id(), sender, stream, refused);
                 }
                 Delivered::Message(Message::Repair) => {
                     self.sync.count_received(plain.len());
@@ -98,7 +99,7 @@ impl Gossip {
         // the responses.
         let is_allowed = self.config.bulk_rate().is_some() && messages.iter().all(is_session_message);
         if !is_allowed || !self.sync.handle_frame(now, from.id, stream) {
-            return self.transfer.refuse(now, stream, &self.roster);
+            return self.transfer.refuse(now, stream, &self.member_table);
         }
         messages.sort_by_key(|m| matches!(m, Message::Diff { .. }));
         for message in messages {

@@ -11,10 +11,10 @@ use crate::shared::budget::Class;
 use crate::shared::config::RepairRule;
 use crate::shared::entry::{Entry, NAMESPACED, Version};
 use crate::shared::member::{CAPABILITIES, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::output::Event;
 use crate::shared::record::{Record, RumorId};
 use crate::shared::replica::Known;
-use crate::shared::roster::Roster;
 use crate::shared::wire::{GapReport, HOP_COLD, Message};
 use crate::state::store::Store;
 use crate::time::{Now, Second};
@@ -23,7 +23,7 @@ use crate::time::{Now, Second};
 const INTERNAL_NAMESPACES: &[u8] = b"hearsay/";
 
 /// The store, together with the member table that resolves the writers of its entries.
-struct Entries<'a>(&'a Store, &'a Roster);
+struct Entries<'a>(&'a Store, &'a MemberTable);
 
 impl HandoverEntries for Entries<'_> {
     fn ids_from(&self, from: Second, filter: impl Fn(Version) -> bool) -> impl Iterator<Item = RumorId> {
@@ -60,7 +60,7 @@ impl Gossip {
     /// Starts handing this member's writes over to a peer. `timeout` is the time limit of the whole leave.
     pub(super) fn begin_handover(&mut self, now: Now, timeout: Duration) {
         if !self.config.anti_entropy.experiment_disables(RepairRule::Handover) {
-            self.handover.begin(now.mono, timeout, &self.roster);
+            self.handover.begin(now.mono, timeout, &self.member_table);
             self.drive_handover(now);
         }
     }
@@ -68,13 +68,13 @@ impl Gossip {
     /// Stops handing this member's writes over to a peer, and notifies the user if unconfirmed writes may be
     /// lost.
     pub(super) fn end_handover(&mut self) {
-        let entries = Entries(&self.store, &self.roster);
-        let is_isolated = !self.handover.target().is_some_and(|id| self.roster.is_alive(id));
+        let entries = Entries(&self.store, &self.member_table);
+        let is_isolated = !self.handover.target().is_some_and(|id| self.member_table.is_alive(id));
         // Saved writes replicate after the next start.
         let is_stranded =
             !self.persistence.is_on() && self.with_view(|view| self.forming.waits_for_seeds(view));
         let Some(writes) =
-            self.handover.finish(&self.roster, &entries, self.join.is_joining() || is_stranded)
+            self.handover.finish(&self.member_table, &entries, self.join.is_joining() || is_stranded)
         else {
             return;
         };
@@ -96,14 +96,21 @@ impl Gossip {
 
     /// Reports a newly stored entry to the handover, which may have to pass it on before this member leaves.
     pub(super) fn notify_handover_of_entry(&mut self, now: Now, entry: &Entry, id: RumorId) {
-        self.handover.handle_entry(now, entry, id, &self.roster, &Entries(&self.store, &self.roster));
+        self.handover.handle_entry(
+            now,
+            entry,
+            id,
+            &self.member_table,
+            &Entries(&self.store, &self.member_table),
+        );
     }
 
     /// Handles a POLL with which a leaving peer may be handing its writes over to this member. Returns true
     /// if this member declined because it is leaving too.
     pub(super) fn handle_handover_poll(&mut self, from: MemberId, ids: &[RumorId]) -> bool {
-        let (entries, is_leaving) = (Entries(&self.store, &self.roster), self.leave.has_begun());
-        let Some(busy) = self.handover.handle_poll(from, ids, is_leaving, &self.roster, &entries) else {
+        let (entries, is_leaving) = (Entries(&self.store, &self.member_table), self.leave.has_begun());
+        let Some(busy) = self.handover.handle_poll(from, ids, is_leaving, &self.member_table, &entries)
+        else {
             return false;
         };
         self.post(from, busy, Class::Members);
@@ -127,7 +134,7 @@ impl Gossip {
 
     /// Handles a stale peer's response to that offer.
     pub(super) fn handle_catch_up_want(&mut self, now: Now, from: MemberId, gap: u32) {
-        let (report, entries) = (self.gap_report(), Entries(&self.store, &self.roster));
+        let (report, entries) = (self.gap_report(), Entries(&self.store, &self.member_table));
         self.handover.handle_catch_up_want(now.mono, from, gap, report, &entries);
     }
 
@@ -137,18 +144,18 @@ impl Gossip {
     fn drive_handover(&mut self, now: Now) {
         let previous = self.handover.target();
         let wait = self.detector.response_wait(previous);
-        let entries = Entries(&self.store, &self.roster);
+        let entries = Entries(&self.store, &self.member_table);
         self.handover.review_target(
             now.mono,
             wait,
-            &self.roster,
+            &self.member_table,
             self.detector.round_trips(),
             &entries,
             &mut self.rng,
         );
         if let Some(to) = self.handover.target().filter(|&to| Some(to) != previous) {
             // The target recognises a handover by this member's current record, which may have just changed.
-            let me = self.roster.me();
+            let me = self.member_table.me();
             if me.profile.revision & !CAPABILITIES > 0 {
                 let record = Message::Record { hop: HOP_COLD, record: Record::Member(me) };
                 self.post_together(now, to, vec![record], Class::Members);
@@ -160,13 +167,15 @@ impl Gossip {
         let payload = self.config.base_max_payload();
         while self.budget.allows(now.mono, Class::Members, payload, payload)
             && let Some((to, messages)) =
-                self.handover.poll_request(now.mono, wait, &Entries(&self.store, &self.roster))
+                self.handover.poll_request(now.mono, wait, &Entries(&self.store, &self.member_table))
         {
             self.post_together(now, to, messages, Class::Members);
         }
         let (report, wait) = (self.gap_report(), self.detector.response_wait(None));
         let voters = self.locking.locks.term().map_or(&[][..], |term| &term.voters);
-        for (to, offer) in self.handover.take_catch_up_offers(now.mono, wait, &report, voters, &self.roster) {
+        for (to, offer) in
+            self.handover.take_catch_up_offers(now.mono, wait, &report, voters, &self.member_table)
+        {
             self.post(to, offer, Class::Detector);
         }
         self.transfer.reserve_for(self.handover.schedule(now.mono));

@@ -27,13 +27,15 @@ impl Gossip {
     /// The member that a stream to this address is expected to reach, or [`MemberId::NONE`] if there is none.
     /// If several members have the address, a live one is preferred, and then the newest generation.
     pub fn stream_receiver_at(&self, to: SocketAddr) -> MemberId {
-        let records = self.roster.iter().map(|member| (member.id(), member.address()));
+        let records = self.member_table.iter().map(|member| (member.id(), member.address()));
         let candidates = records.chain(self.pull_source).filter(|&(id, address)| {
-            id != self.roster.my_id()
+            id != self.member_table.my_id()
                 && address.port() == to.port()
                 && self.observed_addresses.stream_to(address) == to
         });
-        let rank = |id: &MemberId| (self.roster.is_live(*id), self.roster.profile(*id).map(|p| p.generation));
+        let rank = |id: &MemberId| {
+            (self.member_table.is_live(*id), self.member_table.profile(*id).map(|p| p.generation))
+        };
         candidates.map(|(id, _)| id).max_by_key(rank).unwrap_or(MemberId::NONE)
     }
 

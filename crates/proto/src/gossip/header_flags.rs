@@ -10,13 +10,13 @@ impl Gossip {
     /// Records whether the sender of a datagram has the complete state, as its header flags say. Returns
     /// whether the sender is a known member.
     pub(super) fn record_sender_synced(&mut self, now: Now, header: &Header) -> bool {
-        let is_member = self.roster.liveness(header.sender).is_some();
+        let is_member = self.member_table.liveness(header.sender).is_some();
         // Some probes set no header flags at all, so they do not say whether their sender has the complete
         // state.
         if is_member && header.flags & HEADER_CLUSTER != 0 {
             let (at, is_synced) = (self.locking.clock(now), header.flags & HEADER_UNREADY == 0);
             let is_partial = header.flags & HEADER_PARTIAL != 0;
-            self.join.record_source(header.sender, is_synced, is_partial, &self.roster);
+            self.join.record_source(header.sender, is_synced, is_partial, &self.member_table);
             let is_stale = header.flags & HEADER_STALE != 0;
             self.handover.record_sender(header.sender, is_stale && !is_partial);
             if let Some(term) = self

@@ -96,18 +96,19 @@ pub struct HealthSignals {
 impl Gossip {
     /// The signals from which the host derives the health of this member.
     pub fn health_signals(&self, now: Now) -> HealthSignals {
-        let others = live_peers(&self.roster);
-        let dead = self.roster.dead();
+        let others = live_peers(&self.member_table);
+        let dead = self.member_table.dead();
         // Silence does not indicate a network problem if all peers are known to have exited.
         let may_be_running =
-            || others > 0 || self.roster.dead_ids().any(|id| !self.detector.is_exit_witnessed(id));
+            || others > 0 || self.member_table.dead_ids().any(|id| !self.detector.is_exit_witnessed(id));
         let silence = self
             .detector
             .isolated_for(now)
             .max(self.detector.unanswered_through_revert(now.mono))
             .filter(|_| may_be_running() && !self.detector.was_recently_alone(now.mono));
         let health = &self.health;
-        let findings = health.reports.findings(now, &self.roster, |at| health.is_unjoinable(now.mono, at));
+        let findings =
+            health.reports.findings(now, &self.member_table, |at| health.is_unjoinable(now.mono, at));
         let is_alone = self.lacks_cluster();
         let mut unresolved_seeds = if is_alone { self.join.unresolved_seeds() } else { Vec::new() };
         if self.join.is_ready()
@@ -126,12 +127,12 @@ impl Gossip {
             has_slow_clock: health.clocks.has_fallen_behind(),
             late: now.mono.since(self.wait_deadline.min(now.mono)),
             detection_delay: self.detector.detection_delay(),
-            clocks: health.clocks.named_wrong_clocks(now.mono, &self.roster),
+            clocks: health.clocks.named_wrong_clocks(now.mono, &self.member_table),
             silent_seeds: health.silent_seeds(
                 now.mono,
-                self.join.silent_seeds(&self.roster),
+                self.join.silent_seeds(&self.member_table),
                 is_alone || !self.join.has_all_it_can_store(),
-                &self.roster,
+                &self.member_table,
             ),
             awaited_seeds: self.awaited_seeds(),
             unresolved_seeds,
@@ -142,14 +143,14 @@ impl Gossip {
             awaited_members: self.with_view(|view| self.forming.awaited_members(view)),
             exceeded_size: self.with_view(Forming::exceeded_size),
             unreachable: (self.detector.unreachable(now))
-                .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))
+                .filter_map(|(id, lasting)| Some((self.member_table.get(id)?, lasting)))
                 .collect(),
             out_of_range: self
                 .detector
                 .peers_out_of_range(now.mono)
-                .filter_map(|(round_trip, id)| Some((self.roster.profile(id)?, round_trip)))
+                .filter_map(|(round_trip, id)| Some((self.member_table.profile(id)?, round_trip)))
                 // A slow peer on this machine is busy rather than far.
-                .filter(|(peer, _)| peer.address.ip() != self.roster.me().address().ip())
+                .filter(|(peer, _)| peer.address.ip() != self.member_table.me().address().ip())
                 .map(|(peer, round_trip)| (peer.name.clone(), round_trip.duration()))
                 .collect(),
             no_stream: findings.no_stream,
@@ -162,7 +163,7 @@ impl Gossip {
             quotas_reached: self.store.quotas_reached(),
             store_bytes: self.store.bytes(),
             entries_refused: health.capacity.entries_refused(),
-            full_members: health.capacity.full_members(now.mono, &self.roster),
+            full_members: health.capacity.full_members(now.mono, &self.member_table),
         }
     }
 
@@ -202,10 +203,10 @@ impl Gossip {
 
     /// Whether suspicions leave at most half of the members alive. That does not matter beside all lock voters.
     fn is_in_minority(&self) -> bool {
-        let (alive, live) = (self.roster.alive(), self.roster.live_count());
-        let has_all_voters = |term: &Term| term.voters.iter().all(|id| self.roster.is_alive(*id));
+        let (alive, live) = (self.member_table.alive(), self.member_table.live_count());
+        let has_all_voters = |term: &Term| term.voters.iter().all(|id| self.member_table.is_alive(*id));
         alive < live
-            && 2 * alive <= live + self.roster.dead()
+            && 2 * alive <= live + self.member_table.dead()
             && !self.locks_term().is_some_and(has_all_voters)
     }
 
@@ -214,14 +215,14 @@ impl Gossip {
     fn has_missed_own_death(&self, now: Now) -> bool {
         let pause = self.detector.recent_pause(now.mono);
         let detection_time = self.config.detector.beat_period + self.config.detector.patience;
-        let has_sole_peer = live_peers(&self.roster) == 1;
+        let has_sole_peer = live_peers(&self.member_table) == 1;
         let is_untold = has_sole_peer || pause >= self.config.forget_dead_after;
         pause >= detection_time && is_untold && !self.leave.has_begun()
     }
 
     /// The time since this member learned that the member `id` died or left.
     pub fn gone_for(&self, now: Now, id: MemberId) -> Option<Duration> {
-        self.roster.gone_since(id).map(|since| now.mono.since(since))
+        self.member_table.gone_since(id).map(|since| now.mono.since(since))
     }
 
     /// Age of the oldest record queued for replication.
@@ -231,9 +232,11 @@ impl Gossip {
 
     /// The live member that advertises this address.
     pub fn live_at(&self, address: SocketAddr) -> Option<Member> {
-        let found =
-            self.roster.live_ids().find(|id| self.roster.profile(*id).is_some_and(|p| p.address == address));
-        found.and_then(|id| self.roster.get(id))
+        let found = self
+            .member_table
+            .live_ids()
+            .find(|id| self.member_table.profile(*id).is_some_and(|p| p.address == address));
+        found.and_then(|id| self.member_table.get(id))
     }
 
     /// Whether a live member at this address answers datagrams. Otherwise a failed stream says nothing about its
@@ -245,14 +248,14 @@ impl Gossip {
     /// The addresses of up to `count` random live peers. The host probes them over streams when no datagrams
     /// arrive.
     pub fn pick_peer_addresses(&mut self, count: usize) -> Vec<SocketAddr> {
-        let ids = self.roster.pick_live(&mut self.rng, count);
-        ids.into_iter().filter_map(|id| self.roster.profile(id).map(|p| p.address)).collect()
+        let ids = self.member_table.pick_live(&mut self.rng, count);
+        ids.into_iter().filter_map(|id| self.member_table.profile(id).map(|p| p.address)).collect()
     }
 
     /// Encodes an INQUIRY frame, which checks whether a member with the same encryption keys listens at an
     /// address. The host sends it over a separate stream; [`Gossip::is_inquiry_ack`] recognises the response.
     pub fn inquiry(&self) -> Vec<u8> {
-        let me = self.roster.me();
+        let me = self.member_table.me();
         let message = Message::Inquiry { name: me.name().clone(), address: me.address() };
         let mut bytes = Vec::new();
         wire::begin(&Header::new(self.label, me.id()), &mut bytes);

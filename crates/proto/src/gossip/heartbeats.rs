@@ -20,9 +20,9 @@ impl Gossip {
         // In a cold start, the receiver becomes synced from an equal root in a heartbeat.
         let would_mislead = !self.join.is_ready() && self.arriving_peers.is_too_early(to, settled);
         Some(Roots {
-            members: self.roster.root(),
+            members: self.member_table.root(),
             entries: self.store.settled_root(now, settled).filter(|_| !would_mislead).unwrap_or(0),
-            live_count: u16::try_from(self.roster.live_count()).unwrap_or(u16::MAX),
+            live_count: u16::try_from(self.member_table.live_count()).unwrap_or(u16::MAX),
         })
     }
 
@@ -32,13 +32,13 @@ impl Gossip {
         let from = sender.id;
         let is_clock_valid = self.store.clock.observe(now.wall, beat.clock);
         self.traffic.dropped_records_refused += u64::from(!is_clock_valid);
-        let watched = self.detector.handle_beat(now, from, beat, &self.roster);
+        let watched = self.detector.handle_beat(now, from, beat, &self.member_table);
         let settled = beat.clock.second().minus(u32::from(beat.settle_secs));
         let would_mislead = !sender.is_ready
             && (self.is_snapshot_unreliable(now, settled) || self.arriving_peers.is_too_early(from, settled));
         let mine = (!self.join.is_joining() && !self.leave.has_begun()).then(|| LocalRoots {
-            members: self.roster.root(),
-            live_count: self.roster.live_count(),
+            members: self.member_table.root(),
+            live_count: self.member_table.live_count(),
             entries: self.store.settled_root(now, settled).filter(|_| !would_mislead),
         });
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
@@ -106,7 +106,7 @@ impl Gossip {
         {
             return;
         }
-        let matched = self.detector.handle_ack(now, from, seq, flags, origin, &self.roster);
+        let matched = self.detector.handle_ack(now, from, seq, flags, origin, &self.member_table);
         let AckMatch::Beat { at, .. } = matched else { return };
         let Some((settled, roots)) = self.beats.take(from, seq) else { return };
         self.record_standing(sender);
@@ -147,7 +147,7 @@ impl Gossip {
         };
         if !self.leave.has_begun() {
             self.join.postpone_pull(self.staleness.merge.settles_at);
-            self.join.handle_compared(now.mono, from, flags.entries, &self.roster);
+            self.join.handle_compared(now.mono, from, flags.entries, &self.member_table);
         }
         let comparison = Comparison {
             peer: from,

@@ -95,16 +95,16 @@ impl Gossip {
         if self.messenger.is_draining || self.handover.delays_leave() {
             return;
         }
-        self.roster.update_me(now.mono, |me| {
+        self.member_table.update_me(now.mono, |me| {
             me.incarnation = me.incarnation.next();
             me.liveness = Liveness::Left;
         });
         self.detector.stop();
         self.rumors.stop_polling();
-        for (to, farewell) in self.join.leave_hellos(now.mono, &self.roster) {
+        for (to, farewell) in self.join.leave_hellos(now.mono, &self.member_table) {
             self.send_join_message(now, to, self.observed_addresses.address_for(to), farewell);
         }
-        if self.roster.live_count() == 0 {
+        if self.member_table.live_count() == 0 {
             return self.end_leave(now);
         }
         let claim = self.own_liveness_claim();
@@ -114,8 +114,8 @@ impl Gossip {
         self.rumors.put_claim(now, claim, &mut self.rng);
         // Announce the leave through the relay tree too, which reaches all members within milliseconds. The
         // gossip above covers members that the tree misses.
-        let me = self.roster.me();
-        let id = self.roster.hasher().member_rumor(&me.profile);
+        let me = self.member_table.me();
+        let id = self.member_table.hasher().member_rumor(&me.profile);
         let me = Record::Member(me);
         if self.relay.carries(&me) {
             self.relay.put_own_member(now.mono, me, id);
@@ -126,11 +126,12 @@ impl Gossip {
     /// If the peer `to` has announced its leave, reports other leaves to it. Gossip no longer reaches
     /// that peer, so it would wait for their acknowledgements.
     pub(super) fn report_departures(&mut self, to: MemberId) {
-        let (Some(Liveness::Left), Some(left_at)) = (self.roster.liveness(to), self.roster.gone_since(to))
+        let (Some(Liveness::Left), Some(left_at)) =
+            (self.member_table.liveness(to), self.member_table.gone_since(to))
         else {
             return;
         };
-        let missed = self.roster.gone().take_while(|(_, at)| *at + MISSED_DEPARTURES_MARGIN >= left_at);
+        let missed = self.member_table.gone().take_while(|(_, at)| *at + MISSED_DEPARTURES_MARGIN >= left_at);
         let claims = missed.filter_map(|(id, _)| self.accusation_of(id));
         let claims: Vec<_> =
             claims.filter(|claim| claim.id != to && claim.liveness == Liveness::Left).collect();
@@ -148,7 +149,7 @@ impl Gossip {
             return;
         }
         let missing = self.unreturned_seeds().into_iter().map(|seed| seed.id);
-        let absent: Vec<MemberId> = self.roster.dead_ids().chain(missing).collect();
+        let absent: Vec<MemberId> = self.member_table.dead_ids().chain(missing).collect();
         let questions =
             Vec::from_iter(self.health.departures.next(&absent).iter().copied().map(departure_question));
         if !questions.is_empty() {
@@ -162,14 +163,14 @@ impl Gossip {
         if *claim != departure_question(claim.id) {
             return;
         }
-        let left_at = match self.roster.status(claim.id) {
+        let left_at = match self.member_table.status(claim.id) {
             Some((incarnation, Liveness::Left)) => Some(incarnation),
             Some(_) => None,
             None => self.health.missing.left_at(claim.id),
         };
         if let Some(incarnation) = left_at {
             self.post_claim(from, Claim::plain(claim.id, incarnation, Liveness::Left));
-        } else if let Some(successor) = self.roster.successor(claim.id)
+        } else if let Some(successor) = self.member_table.successor(claim.id)
             && successor.liveness == Liveness::Left
         {
             self.post(from, Message::member(0, successor), Class::Members);
@@ -204,7 +205,7 @@ impl Gossip {
 
     /// The estimated time for a rumor to reach all members.
     fn rumor_propagation_time(&self) -> Duration {
-        let rounds = ((self.roster.live_count() as f64 + 1.0).ln() / 3.0).ceil() as u32 + 1;
+        let rounds = ((self.member_table.live_count() as f64 + 1.0).ln() / 3.0).ceil() as u32 + 1;
         self.config.gossip.interval * rounds + Duration::from_millis(50)
     }
 
@@ -268,7 +269,7 @@ impl Gossip {
     /// Stops messages, acknowledgements and the handover from waiting for a member that left, died, was
     /// replaced or was forgotten.
     pub(crate) fn cancel_waits_for(&mut self, id: MemberId) {
-        self.notify_messenger_gone(id, self.roster.liveness(id) == Some(Liveness::Left));
+        self.notify_messenger_gone(id, self.member_table.liveness(id) == Some(Liveness::Left));
         self.acks.handle_gone(id);
         self.handover.handle_gone(id);
     }

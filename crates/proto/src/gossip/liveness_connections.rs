@@ -25,28 +25,29 @@ impl Gossip {
     pub fn connection_partners(&mut self) -> Vec<MemberId> {
         // Lock voters connect to each other, because they can continue without a voter only if they have
         // proof that its process has exited (`L14`).
-        let me = self.roster.my_id();
+        let me = self.member_table.my_id();
         let voters = self.locking.locks.term().map_or(&[][..], |term| &term.voters);
         let fellow_voters = if voters.contains(&me) { voters } else { &[] };
-        self.detector.connection_partners(&self.roster, fellow_voters)
+        self.detector.connection_partners(&self.member_table, fellow_voters)
     }
 
     /// The number of live peers with an open liveness connection to this member. Used by tests.
     pub fn connected_peer_count(&self) -> usize {
-        self.roster.live_ids().filter(|id| self.detector.has_connection(*id)).count()
+        self.member_table.live_ids().filter(|id| self.detector.has_connection(*id)).count()
     }
 
     /// The address for a liveness connection to this member.
     pub fn connection_address(&self, id: MemberId) -> Option<SocketAddr> {
-        let address = self.roster.profile(id).map(|p| p.address).or(self.forming.exits().address_of(id))?;
+        let address =
+            self.member_table.profile(id).map(|p| p.address).or(self.forming.exits().address_of(id))?;
         Some(self.observed_addresses.stream_to(address))
     }
 
     /// Whether another member has witnessed the exit of `id`; `None` if checking its ports is of no more use.
     pub fn suspect_has_witness(&self, now: Now, id: MemberId) -> Option<bool> {
-        let me = self.roster.my_id();
+        let me = self.member_table.my_id();
         let is_late =
-            || !self.roster.is_live(id) && self.detector.late_witness_claim(now.mono, id, me).is_some();
+            || !self.member_table.is_live(id) && self.detector.late_witness_claim(now.mono, id, me).is_some();
         self.detector.has_other_witness(id, me).or_else(|| is_late().then_some(false))
     }
 
@@ -59,7 +60,7 @@ impl Gossip {
     /// a datagram.
     pub fn connection_preamble(&self, resets: bool) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES + 1);
-        wire::begin(&Header::new(self.label, self.roster.my_id()), &mut bytes);
+        wire::begin(&Header::new(self.label, self.member_table.my_id()), &mut bytes);
         bytes.push(u8::from(resets));
         bytes
     }
@@ -84,22 +85,27 @@ impl Gossip {
     /// Records that a liveness connection to `id` was closed without a goodbye and without a reset. Call it
     /// before checking the ports.
     pub fn handle_connection_eof(&mut self, now: Now, id: MemberId) {
-        self.detector.handle_connection_eof(now.mono, id, &self.roster);
+        self.detector.handle_connection_eof(now.mono, id, &self.member_table);
     }
 
     /// Tells the locks whether this member's own exit would go unwitnessed (`L26`).
     pub(super) fn report_missing_witnesses(&mut self, now: Now) {
-        let (at, detector, roster) = (self.locking.clock(now), &self.detector, &self.roster);
-        self.locking.locks.set_unwitnessed(at, || detector.lacks_witnesses(roster));
+        let (at, detector, member_table) = (self.locking.clock(now), &self.detector, &self.member_table);
+        self.locking.locks.set_unwitnessed(at, || detector.lacks_witnesses(member_table));
     }
 
     /// Tells the locks whether the liveness connection to the member `id` is still missing. Without that
     /// connection, this member would not notice the exit of that member's process (`L12`).
     pub(crate) fn report_missing_connection(&mut self, id: MemberId) {
-        let can_witness =
-            self.roster.profile(self.roster.my_id()).is_some_and(|p| p.has_liveness_connections())
-                && self.roster.profile(id).is_some_and(|p| p.has_liveness_connections() && !p.is_forwarded());
-        let is_unwatched = can_witness && self.roster.is_live(id) && !self.detector.has_connection(id);
+        let can_witness = self
+            .member_table
+            .profile(self.member_table.my_id())
+            .is_some_and(|p| p.has_liveness_connections())
+            && self
+                .member_table
+                .profile(id)
+                .is_some_and(|p| p.has_liveness_connections() && !p.is_forwarded());
+        let is_unwatched = can_witness && self.member_table.is_live(id) && !self.detector.has_connection(id);
         self.locking.locks.set_unwatched(id, is_unwatched);
     }
 
@@ -107,7 +113,7 @@ impl Gossip {
     /// process has exited. The failure detector then probes the peer.
     pub fn handle_connection_broken(&mut self, now: Now, id: MemberId) {
         if !self.has_stopped() {
-            self.detector.handle_connection_broken(now.mono, id, &self.roster);
+            self.detector.handle_connection_broken(now.mono, id, &self.member_table);
         }
     }
 
@@ -115,7 +121,7 @@ impl Gossip {
     /// (`D21`).
     pub fn handle_connection_refused(&mut self, now: Now, id: MemberId, took: Duration) {
         if !self.has_stopped() {
-            self.detector.handle_connection_refused(now.mono, id, took, &self.roster);
+            self.detector.handle_connection_refused(now.mono, id, took, &self.member_table);
             self.report_missing_witnesses(now);
         }
     }
@@ -132,7 +138,7 @@ impl Gossip {
         for check in self.with_forming(now, |forming, cx| forming.take_port_checks(cx)) {
             self.output(Output::CheckSeed(check));
         }
-        for at in self.detector.take_survivor_checks(now.mono, &self.roster) {
+        for at in self.detector.take_survivor_checks(now.mono, &self.member_table) {
             // Behind NAT, the advertised address may refuse traffic although the peer runs.
             if self.observed_addresses.address_for(at) == at {
                 let check = SeedCheck { at, requested_at: self.locking.clock(now), is_tcp_enough: false };
@@ -148,8 +154,8 @@ impl Gossip {
             return;
         }
         for id in self.detector.handle_ports_closed(now.mono, address) {
-            self.suspect_member(now, id, Accuser::new(self.roster.my_id(), 0.0));
-            self.detector.record_ports_closed(now.mono, id, &self.roster);
+            self.suspect_member(now, id, Accuser::new(self.member_table.my_id(), 0.0));
+            self.detector.record_ports_closed(now.mono, id, &self.member_table);
         }
     }
 
@@ -160,10 +166,10 @@ impl Gossip {
             return;
         }
         self.with_forming(now, |forming, cx| forming.handle_witness(cx, id, None));
-        let me = self.roster.my_id();
+        let me = self.member_table.my_id();
         let claim = self.detector.late_witness_claim(now.mono, id, me);
         claim.iter().for_each(|claim| self.count_witnesses(now, claim));
-        if self.roster.is_live(id) {
+        if self.member_table.is_live(id) {
             self.log_process_exit(id);
             self.suspect_member(now, id, Accuser::witness(me));
         } else if let Some(claim) = claim {
@@ -178,7 +184,7 @@ impl Gossip {
     /// Confirms the exit of a newcomer that is already dead, once enough witnesses have reported it (`D21`).
     pub(super) fn count_witnesses(&mut self, now: Now, suspicion: &Claim) {
         if let Some(exit) = self.detector.record_witnesses(now.mono, suspicion)
-            && self.roster.status(exit.id) == Some((exit.incarnation, Liveness::Dead))
+            && self.member_table.status(exit.id) == Some((exit.incarnation, Liveness::Dead))
         {
             self.handle_exit_confirmed(now, &exit);
         }
@@ -204,7 +210,7 @@ impl Gossip {
     /// Marks the member `id` as suspect, gossips the suspicion, and notifies the suspect directly (`D7`).
     /// `accuser` names this member and its evidence: a suspicion level (phi), or a witnessed process exit.
     pub(crate) fn suspect_member(&mut self, now: Now, id: MemberId, accuser: Accuser) {
-        let Some((incarnation, liveness)) = self.roster.status(id) else { return };
+        let Some((incarnation, liveness)) = self.member_table.status(id) else { return };
         if !liveness.is_live() {
             return;
         }

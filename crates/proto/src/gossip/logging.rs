@@ -21,14 +21,21 @@ impl Gossip {
     /// Logs that this member suspects a peer after a failed probe.
     pub(super) fn log_accusation(&mut self, id: MemberId) {
         if let Some(VerdictInfo::Probe { phi, pings, relays, relayed }) = self.detector.take_verdict(id) {
-            self.emit(Event::Logged(logging::failed_probe(&self.roster, id, phi, pings, relays, relayed)));
+            self.emit(Event::Logged(logging::failed_probe(
+                &self.member_table,
+                id,
+                phi,
+                pings,
+                relays,
+                relayed,
+            )));
         }
     }
 
     /// Logs that this member suspects a peer because it saw the peer's process exit.
     pub(super) fn log_process_exit(&mut self, id: MemberId) {
         if self.health.logger.is_on() {
-            self.emit(Event::Logged(logging::process_exit(&self.roster, id)));
+            self.emit(Event::Logged(logging::process_exit(&self.member_table, id)));
         }
     }
 
@@ -36,7 +43,7 @@ impl Gossip {
     pub(super) fn log_suspicion(&mut self, id: MemberId) {
         if self.health.logger.is_on() {
             let accusers = self.detector.claim_of(id).map(|claim| claim.accusers).unwrap_or_default();
-            self.emit(Event::Logged(logging::suspicion(&self.roster, id, &accusers)));
+            self.emit(Event::Logged(logging::suspicion(&self.member_table, id, &accusers)));
         }
     }
 
@@ -44,9 +51,9 @@ impl Gossip {
     pub(super) fn log_death(&mut self, id: MemberId) {
         let record = match self.detector.take_verdict(id) {
             Some(VerdictInfo::Death { accusers, suspected_for, final_pings, reported }) => {
-                logging::death(&self.roster, id, &accusers, suspected_for, final_pings, reported)
+                logging::death(&self.member_table, id, &accusers, suspected_for, final_pings, reported)
             }
-            Some(VerdictInfo::Isolated) => logging::death_in_isolation(&self.roster, id),
+            Some(VerdictInfo::Isolated) => logging::death_in_isolation(&self.member_table, id),
             _ => return,
         };
         self.emit(Event::Logged(record));
@@ -74,7 +81,7 @@ impl Gossip {
         }
         let writer = self.writer_of(entry.version);
         let rejection = Rejection { reason: reason(refused), key: &entry.key, writer, from };
-        if let Some(record) = self.health.logger.record_rejection(now.mono, &rejection, &self.roster) {
+        if let Some(record) = self.health.logger.record_rejection(now.mono, &rejection, &self.member_table) {
             self.emit(Event::Logged(record));
         }
     }

@@ -5,13 +5,13 @@ use super::records::with_dead_as_suspect;
 use crate::replication::sync::Found;
 use crate::replication::sync::members::MemberIndex;
 use crate::shared::entry::Version;
+use crate::shared::member_table::MemberTable;
 use crate::shared::record::{Record, RumorId};
-use crate::shared::roster::Roster;
 use crate::state::store::Store;
 
 /// The record with this ID, or the newer version that has replaced it.
-pub(super) fn find_record(store: &Store, roster: &Roster, id: RumorId) -> Option<Record> {
-    let member = || roster.find_rumor(id).map(with_dead_as_suspect).map(Record::Member);
+pub(super) fn find_record(store: &Store, member_table: &MemberTable, id: RumorId) -> Option<Record> {
+    let member = || member_table.find_rumor(id).map(with_dead_as_suspect).map(Record::Member);
     store.find(id).map(Record::Entry).or_else(member)
 }
 
@@ -27,7 +27,7 @@ pub(super) fn guess_successor(store: &Store, id: RumorId) -> Option<Record> {
 /// The records that anti-entropy sends when a peer requests this ID.
 pub(super) fn find_for_repair(
     store: &Store,
-    roster: &Roster,
+    member_table: &MemberTable,
     index: &mut MemberIndex,
     id: RumorId,
 ) -> Vec<Found> {
@@ -35,7 +35,7 @@ pub(super) fn find_for_repair(
     let wrap = if is_held { Found::Record } else { Found::Successor };
     let mut found: Vec<Found> = store.find_all(id).into_iter().map(Record::Entry).map(wrap).collect();
     if found.is_empty() || index.is_used {
-        found.extend(index.find(roster, id));
+        found.extend(index.find(member_table, id));
     }
     if found.is_empty() {
         found.extend(
@@ -53,7 +53,7 @@ impl Gossip {
         if large {
             self.store.knows_large_entry(id)
         } else {
-            self.store.knows(id) || self.roster.find_rumor(id).is_some()
+            self.store.knows(id) || self.member_table.find_rumor(id).is_some()
         }
     }
 

@@ -47,18 +47,20 @@ impl Gossip {
     /// Adds `newly_live` to the peers on loopback if it is one, and removes those that are gone or have moved.
     fn update_loopback_peers(&mut self, newly_live: &Member) {
         let mut peers = std::mem::take(&mut self.loopback.peers);
-        if newly_live.address().ip().is_loopback() && !self.advertises_loopback(self.roster.my_id()) {
+        if newly_live.address().ip().is_loopback() && !self.advertises_loopback(self.member_table.my_id()) {
             peers.insert(newly_live.id());
         }
-        peers.retain(|&id| self.roster.is_live(id) && self.advertises_loopback(id));
+        peers.retain(|&id| self.member_table.is_live(id) && self.advertises_loopback(id));
         self.loopback.peers = peers;
     }
 
     /// Reports a peer's rejection to the host, which makes this member leave. A member that advertises loopback
     /// only while its machine is offline ignores it, because that member is about to change its address.
     pub(super) fn handle_loopback_rejection(&mut self, now: Now, from: Sender<'_>, remote: SocketAddr) {
-        let is_expected = self.roster.is_live(from.id) || self.join.has_pending_hello(now, from.address);
-        if is_expected && self.advertises_loopback(self.roster.my_id()) && !self.own_address.may_move() {
+        let is_expected =
+            self.member_table.is_live(from.id) || self.join.has_pending_hello(now, from.address);
+        if is_expected && self.advertises_loopback(self.member_table.my_id()) && !self.own_address.may_move()
+        {
             self.loopback.rejected_by = Some(from.id);
             self.emit(Event::LoopbackRejected { remote });
         }
@@ -66,11 +68,11 @@ impl Gossip {
 
     /// The rejection, if a live member runs on another machine.
     fn loopback_rejection(&self) -> Option<Message> {
-        let me = self.roster.me().address().ip();
+        let me = self.member_table.me().address().ip();
         if me.is_loopback() {
             return None;
         }
-        let mut addresses = self.roster.live_profiles().map(|profile| profile.address);
+        let mut addresses = self.member_table.live_profiles().map(|profile| profile.address);
         let remote = addresses.find(|address| address.ip() != me && !self.is_local_ip(address.ip()))?;
         Some(Message::LoopbackRejected { remote })
     }
@@ -83,6 +85,6 @@ impl Gossip {
     }
 
     fn advertises_loopback(&self, id: MemberId) -> bool {
-        self.roster.profile(id).is_some_and(|profile| profile.address.ip().is_loopback())
+        self.member_table.profile(id).is_some_and(|profile| profile.address.ip().is_loopback())
     }
 }

@@ -9,7 +9,7 @@ use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 impl Gossip {
     /// Records that this member and `peer` had the same entries in their snapshots of the second `settled`.
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
-        self.staleness.handle_match(now, peer, settled, &self.roster);
+        self.staleness.handle_match(now, peer, settled, &self.member_table);
         // Timestamps follow the fastest clock, so a snapshot is older by its lead than it seems.
         let lead_ms = self.advertised_clock(now).wall().0.saturating_sub(now.wall.0);
         let moment = Moment { stamped: settled, local: settled.minus(((lead_ms + 500) / 1_000) as u32) };
@@ -27,9 +27,9 @@ impl Gossip {
             Matched::Session if lacks_entries => Second(0),
             Matched::Beat | Matched::Session => settled.minus(CLOCK_AHEAD_MAX.as_secs() as u32),
         };
-        self.forming.record_match(now, peer, moment.local, proven, &self.roster);
+        self.forming.record_match(now, peer, moment.local, proven, &self.member_table);
         if how != Matched::Session || !lacks_entries {
-            for voter in self.forming.take_comparisons(now, moment.local, &self.roster) {
+            for voter in self.forming.take_comparisons(now, moment.local, &self.member_table) {
                 self.detector.confirm(now, voter);
             }
         }
@@ -40,7 +40,7 @@ impl Gossip {
             let was_ready = self.join.is_ready();
             self.join.handle_match(now, peer, settled, how);
             if !was_ready && self.join.is_ready() && how == Matched::Ack {
-                self.forming.record_synced_from(&[peer], &self.roster);
+                self.forming.record_synced_from(&[peer], &self.member_table);
             }
         }
     }

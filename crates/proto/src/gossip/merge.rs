@@ -47,7 +47,7 @@ impl Gossip {
         source: Source,
     ) -> bool {
         self.staleness.is_old(now, entry.version.stamp)
-            && !self.staleness.accepts_old(now, from, source == Source::Page, &self.roster)
+            && !self.staleness.accepts_old(now, from, source == Source::Page, &self.member_table)
             && !self.is_ephemeral_renewal(now, entry)
     }
 
@@ -213,7 +213,8 @@ impl Gossip {
     fn count_missed_entry(&mut self, now: Now, received: Received<'_>, arrived: Arrived) {
         let Version { writer, stamp } = received.entry.version;
         let is_repaired = arrived.wanted || matches!(received.source, Source::Repair(_));
-        let is_writer_dead = self.roster.dead() > 0 && self.roster.liveness(writer) == Some(Liveness::Dead);
+        let is_writer_dead =
+            self.member_table.dead() > 0 && self.member_table.liveness(writer) == Some(Liveness::Dead);
         self.health.heal.record_entry(now.mono, stamp, is_repaired || is_writer_dead);
     }
 

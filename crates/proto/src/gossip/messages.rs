@@ -38,7 +38,7 @@ impl Gossip {
 
     /// Like [`Gossip::view`], but lists only the live peers among `ids`, for `Messenger::update_view`.
     pub fn view_of(&mut self, now: Now, ids: &BTreeSet<MemberId>) -> View {
-        let members = ids.iter().filter_map(|id| self.roster.get(*id));
+        let members = ids.iter().filter_map(|id| self.member_table.get(*id));
         self.view_with(now, members.filter_map(|member| self.as_peer(&member)).collect())
     }
 
@@ -47,7 +47,7 @@ impl Gossip {
         View {
             now,
             me: self.id(),
-            tags: self.roster.me().profile.tags.clone(),
+            tags: self.member_table.me().profile.tags.clone(),
             peers,
             wait: self.detector.response_wait(None),
             round_trips: self.detector.round_trips().clone(),
@@ -124,7 +124,7 @@ impl Gossip {
                 if !has_key && self.fits_in_datagram_to(to, message_bytes(&message)) {
                     self.post(to, message, Class::Entries);
                 } else {
-                    self.transfer.send(now, to, message, &self.roster);
+                    self.transfer.send(now, to, message, &self.member_table);
                 }
             }
         }

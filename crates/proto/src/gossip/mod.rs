@@ -99,11 +99,11 @@ pub use crate::shared::history::DiscardReason;
 use crate::shared::member::{
     Generation, Incarnation, Liveness, Member, MemberId, Profile, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
+use crate::shared::member_table::{GENERATION_AHEAD_MAX, MemberTable};
 use crate::shared::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::shared::mtu::MtuDiscovery;
 use crate::shared::output::{CallError, Event, Output, StreamId};
 use crate::shared::record::RecordHasher;
-use crate::shared::roster::{GENERATION_AHEAD_MAX, Roster};
 use crate::shared::wire;
 use crate::state::persistence::Persistence;
 use crate::state::store::Store;
@@ -169,7 +169,7 @@ pub struct Gossip {
     config: Config,
     label: u16,
     rng: Rng,
-    roster: Roster,
+    member_table: MemberTable,
     detector: Detector,
     rumors: Rumors,
     relay: Relay,
@@ -260,7 +260,7 @@ impl Gossip {
         let locks = Locks::new(me.id(), config.locks.clone(), rng.fork());
         Ok(Gossip {
             label: wire::label_hash(&config.label),
-            roster: Roster::new(hasher, me, mix, limits.members_max, config.forget_dead_after),
+            member_table: MemberTable::new(hasher, me, mix, limits.members_max, config.forget_dead_after),
             detector: Detector::new(&config.detector, config.rtt_initial, now, &mut rng),
             rumors: Rumors::new(&config),
             relay: Relay::new(&config),
@@ -320,17 +320,17 @@ impl Gossip {
     timers! {
         self, now;
         self.address_deadline() => self.address_timeout(now),
-        self.detector.deadline() => self.detector.handle_timeout(now, &self.roster, &mut self.rng),
-        self.join.deadline() => self.join.handle_timeout(now, &self.roster, &mut self.rng),
+        self.detector.deadline() => self.detector.handle_timeout(now, &self.member_table, &mut self.rng),
+        self.join.deadline() => self.join.handle_timeout(now, &self.member_table, &mut self.rng),
         self.ready_deadline() => self.ready_timeout(now),
-        self.transfer.deadline() => self.transfer.handle_timeout(now, &self.roster),
+        self.transfer.deadline() => self.transfer.handle_timeout(now, &self.member_table),
         self.acks.deadline() => self.acks_timeout(now),
         self.updates.deadline() => self.updates_timeout(now),
         self.rumors.deadline() => self.rumors_timeout(now),
         self.sync.deadline() => self.sync_timeout(now),
         self.store.deadline() => self.handle_expired_entries(now),
         self.renewal_deadline() => self.renew_ephemerals(now),
-        self.roster.deadline() => self.forget_members(now),
+        self.member_table.deadline() => self.forget_members(now),
         self.catch_up.deadline() => self.catch_up_timeout(now),
         self.with_view(|view| self.forming.deadline(view, &self.locking.locks))
             => self.with_lock_input(now, Forming::handle_timeout),
@@ -353,7 +353,7 @@ impl Gossip {
 
     /// Removes members that died or left long ago.
     fn forget_members(&mut self, now: Now) {
-        for member in self.roster.handle_timeout(now.mono) {
+        for member in self.member_table.handle_timeout(now.mono) {
             self.remove_member_state(now, member.id());
             self.forming.forget(&mut self.locking.locks, member.id());
             self.emit(Event::MemberForgotten(member));
@@ -444,7 +444,7 @@ impl Gossip {
 
     /// Handles a stream that failed to open, broke, or was closed by the peer.
     pub fn handle_stream_closed(&mut self, now: Now, stream: StreamId) {
-        self.transfer.handle_closed(now, stream, &self.roster);
+        self.transfer.handle_closed(now, stream, &self.member_table);
     }
 
     /// The anti-entropy counters, including the records that sessions transferred over streams.

@@ -42,7 +42,7 @@ impl Gossip {
         };
         let parts = match message {
             Message::Record { hop, record } => {
-                let id = self.roster.hasher().rumor(&record);
+                let id = self.member_table.hasher().rumor(&record);
                 vec![Message::IHave { repair: hop == HOP_COLD, large: true, ids: vec![id] }]
             }
             Message::IHave { repair, large, ids } => {

@@ -165,7 +165,7 @@ impl Gossip {
         let flags = flags | if self.join.is_ready() { 0 } else { HEADER_UNREADY | self.objection_flag() };
         let flags = flags | if self.health.capacity.lacks_entries() { HEADER_PARTIAL } else { 0 };
         let flags = flags | if self.is_stale() { HEADER_STALE } else { 0 };
-        Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
+        Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.member_table.my_id()) }
     }
 
     /// Queues a message for an address. A message that exceeds the path MTU goes through
@@ -193,13 +193,13 @@ impl Gossip {
     /// The destination for datagrams to a member: its advertised address, unless it responds only at another
     /// one.
     pub(crate) fn address_of(&self, id: MemberId) -> Option<SocketAddr> {
-        self.roster.profile(id).map(|p| self.observed_addresses.address_of(id, p.address))
+        self.member_table.profile(id).map(|p| self.observed_addresses.address_of(id, p.address))
     }
 
     /// Queues a message for a member.
     pub(crate) fn post(&mut self, to: MemberId, message: Message, class: Class) {
         if let Some(address) = self.address_of(to)
-            && to != self.roster.my_id()
+            && to != self.member_table.my_id()
         {
             self.queue_message(address, self.restricted_receiver(to, &message), message, class);
         }
@@ -234,7 +234,7 @@ impl Gossip {
         if self.relay.deadline(self.own_records_from()) <= now.mono && self.pack_relay_datagram(now) {
             return true;
         }
-        let payload = self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng);
+        let payload = self.rumors.poll_datagram(now, &self.member_table, &mut self.budget, &mut self.rng);
         let Some(payload) = payload else { return false };
         let may_split = self.config.max_payload() > self.config.base_max_payload();
         let messages = if may_split { payload.messages.clone() } else { Vec::new() };
@@ -261,17 +261,17 @@ impl Gossip {
 
     /// Builds the next relay tree datagram. Returns false if there is none.
     fn pack_relay_datagram(&mut self, now: Now) -> bool {
-        self.roster.index_rumors();
-        let (store, roster) = (&self.store, &self.roster);
+        self.member_table.index_rumors();
+        let (store, member_table) = (&self.store, &self.member_table);
         let is_replaced = |tree, id: RumorId, since| match tree {
-            Tree::Members => roster.find_rumor(id).is_none(),
+            Tree::Members => member_table.find_rumor(id).is_none(),
             Tree::Entries => store.is_replaced(id, since),
         };
         let round_trip = self.detector.rtt_max_recent();
         let own_records_from = self.own_records_from();
         let view = RelayContext {
-            me: roster.my_id(),
-            roster,
+            me: member_table.my_id(),
+            member_table,
             is_replaced: &is_replaced,
             round_trip,
             own_records_from,
@@ -359,7 +359,7 @@ impl Gossip {
         wire::begin(&self.header(), &mut bytes);
         if !messages.iter().all(|message| wire::encode_message(message, &mut bytes, Framing::Frame)) {
             self.traffic.dropped_overload += 1;
-            self.transfer.refuse(now, stream, &self.roster);
+            self.transfer.refuse(now, stream, &self.member_table);
             return;
         }
         self.traffic.frames_sent += 1;

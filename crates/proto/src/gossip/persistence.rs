@@ -73,7 +73,7 @@ impl Gossip {
 
     /// The hasher for this cluster's records.
     pub fn hasher(&self) -> &RecordHasher {
-        self.roster.hasher()
+        self.member_table.hasher()
     }
 
     /// Like [`Gossip::restore`], with precomputed hashes.
@@ -125,7 +125,7 @@ impl Gossip {
                     self.health.missing.restore_own_leave();
                 }
             }
-            Write::History(table) => self.staleness.restore(table, &self.roster),
+            Write::History(table) => self.staleness.restore(table, &self.member_table),
             Write::Births(births) => self.store.ranking.restore(*births),
             Write::Coverage(_) | Write::CoveragePart { .. } => {
                 self.persistence.coverage.restore(now, row, &mut self.store.coverage)
@@ -149,8 +149,8 @@ impl Gossip {
         if !self.persistence.restore(peer) {
             return;
         }
-        let name = self.roster.hasher().key_hash(peer.name.as_bytes());
-        let address = persistence::restored_address(peer.address, self.roster.me().address());
+        let name = self.member_table.hasher().key_hash(peer.name.as_bytes());
+        let address = persistence::restored_address(peer.address, self.member_table.me().address());
         self.join.remember(address, peer.id, name, &mut self.rng);
         self.health.missing.restore(now.mono, peer);
         if persistence::was_neighbor(peer) && self.ran_on_this_machine(peer.id) {
@@ -166,7 +166,7 @@ impl Gossip {
             Some(host) => has_host_hash(neighbor, host),
             None => self.persistence.machine.is_some(),
         };
-        has_same_machine || self.roster.me().address().ip().is_loopback()
+        has_same_machine || self.member_table.me().address().ip().is_loopback()
     }
 
     /// A voter that ran on this machine follows it to a new IP address, if the machine has lost the old one. Any other
@@ -178,19 +178,24 @@ impl Gossip {
                 && let Some(record) = &mut note.record
                 && !self.persistence.machine_ips.contains(&record.address.ip())
             {
-                record.address.set_ip(self.roster.me().address().ip());
+                record.address.set_ip(self.member_table.me().address().ip());
             }
         }
         self.forming.restore(now.mono, &Write::VoterNotes(notes));
     }
 
     fn append_voter_notes(&mut self, writes: &mut Vec<Write>) {
-        self.forming.save_voter_notes(&self.roster, &self.locking.locks, self.persistence.machine, writes);
+        self.forming.save_voter_notes(
+            &self.member_table,
+            &self.locking.locks,
+            self.persistence.machine,
+            writes,
+        );
     }
 
     /// Whether the next start could wait for the wrong voters, unless a batch is saved first.
     fn has_unsaved_voters(&self) -> bool {
-        self.forming.cold_start().has_unsaved(&self.roster) || self.forming.has_unsaved_voter_notes()
+        self.forming.cold_start().has_unsaved(&self.member_table) || self.forming.has_unsaved_voter_notes()
     }
 
     /// Requests that all writes so far be saved immediately. They are durable once [`Gossip::persisted`]
@@ -218,17 +223,18 @@ impl Gossip {
     /// [`Gossip::handle_persisted`].
     pub fn persist_own(&mut self, now: Now) -> Batch {
         let history =
-            || Write::History(self.staleness.summary(now, &self.roster).table.into_iter().collect());
+            || Write::History(self.staleness.summary(now, &self.member_table).table.into_iter().collect());
         // Save the timestamp of the newest write instead of the wall clock, which may be wrong.
-        let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
+        let mut writes =
+            self.persistence.begin_batch(now, &self.member_table, self.store.clock.newest(), history);
         self.persistence.save_clusters(self.forming.ids_to_save(self.join.cluster_ids()), &mut writes);
         self.persistence.save_births(self.store.ranking.births(), &mut writes);
         self.append_unsaved_votes(&mut writes);
-        self.forming.save(&self.roster, &mut writes);
+        self.forming.save(&self.member_table, &mut writes);
         self.append_voter_notes(&mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
         let (recorded, taken) = self.store.unsaved_counts();
-        let (me, coverage) = (self.roster.my_id(), &mut self.store.coverage);
+        let (me, coverage) = (self.member_table.my_id(), &mut self.store.coverage);
         self.persistence.save_coverage(now, me, coverage, recorded == taken, &mut writes);
         Batch {
             discarded: self.store.take_discarded(),
@@ -248,7 +254,7 @@ impl Gossip {
         let (recorded, taken) = self.store.unsaved_counts();
         let has_unsaved = self.persistence.coverage.stop(now, &mut self.store.coverage)
             || recorded > taken
-            || self.persistence.has_unsaved_leaves(&self.roster)
+            || self.persistence.has_unsaved_leaves(&self.member_table)
             || self.has_unsaved_voters();
         (self.persistence.is_on() && has_unsaved).then(|| self.persist_own(now))
     }
@@ -267,7 +273,7 @@ impl Gossip {
         self.append_unsaved_votes(&mut writes);
         // Include the voter list. Otherwise a full disk would keep an outdated list after this member voted
         // for a new one.
-        self.forming.save(&self.roster, &mut writes);
+        self.forming.save(&self.member_table, &mut writes);
         writes
     }
 
@@ -281,7 +287,7 @@ impl Gossip {
     pub(super) fn queue_storage_batch(&mut self, now: Now) -> bool {
         let (recorded, taken) = self.store.unsaved_counts();
         let clusters = self.forming.ids_to_save(self.join.cluster_ids());
-        self.persistence.record_changes(now.mono, recorded, taken, &self.roster, clusters);
+        self.persistence.record_changes(now.mono, recorded, taken, &self.member_table, clusters);
         self.persistence.coverage.track(now.mono, &mut self.store.coverage);
         let has_voters = self.persistence.is_on() && self.has_unsaved_voters();
         self.persistence.await_votes(self.locking.locks.unsaved_votes().0 || has_voters);

@@ -71,7 +71,9 @@ impl Gossip {
     /// Passes a member's zone, machine and address to the locks, which spread the voters across them. `id`
     /// may be this member.
     pub(super) fn update_placement(&mut self, id: MemberId) {
-        let Some(profile) = self.roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else { return };
+        let Some(profile) = self.member_table.profile(id).filter(|p| p.revision & HAS_LOCKS != 0) else {
+            return;
+        };
         let domains = Domains {
             zone: hash_of(zone_of(profile)),
             host: hash_of(Host::of(profile)),

@@ -42,7 +42,7 @@ impl Gossip {
         if now.mono >= self.risk_scan.next_scan_at {
             let since = self.risk_scan.risk.as_ref().map_or(now.mono, |(_, since)| *since);
             let risk = self.zone_at_risk().or_else(|| self.host_at_risk()).map(|risk| (risk, since));
-            self.risk_scan = RiskScan { risk, next_scan_at: now.mono + scan_interval(&self.roster) };
+            self.risk_scan = RiskScan { risk, next_scan_at: now.mono + scan_interval(&self.member_table) };
         }
         let (risk, since) = self.risk_scan.risk.as_ref()?;
         (*since + QUORUM_RISK_REPORT_DELAY <= now.mono).then(|| risk.clone())
@@ -53,7 +53,7 @@ impl Gossip {
     }
 
     fn host_at_risk(&self) -> Option<QuorumRisk> {
-        let me = self.roster.me();
+        let me = self.member_table.me();
         let host_of = |profile: &Profile| {
             Some(match Host::of(profile) {
                 Host::Address(address) if address.is_loopback() => Host::of(&me.profile),
@@ -73,7 +73,7 @@ impl Gossip {
         let state = self.locks_state().filter(|state| state.can_decide)?;
         let live = state.voters.iter().filter(|voter| voter.presence == Presence::Alive);
         let live: Vec<&Profile> =
-            live.filter_map(|voter| self.roster.profile(voter.id)).map(Arc::as_ref).collect();
+            live.filter_map(|voter| self.member_table.profile(voter.id)).map(Arc::as_ref).collect();
         let mut domains: Vec<D> = live.iter().filter_map(|profile| domain_of(profile)).collect();
         domains.dedup();
         domains.into_iter().find_map(|domain| {
@@ -84,7 +84,7 @@ impl Gossip {
                     && domain_of(profile).is_some_and(|other| other != domain)
             };
             if state.is_quorum(|id| rest.iter().any(|profile| profile.id == id))
-                || !self.roster.live_profiles().any(is_elsewhere)
+                || !self.member_table.live_profiles().any(is_elsewhere)
             {
                 return None;
             }

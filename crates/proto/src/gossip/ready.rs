@@ -16,7 +16,7 @@ use crate::time::{Mono, Now, Second};
 
 impl Gossip {
     pub(super) fn ready_deadline(&self) -> Mono {
-        if self.leave.has_begun() { Mono::FAR } else { self.join.compare_at(&self.roster) }
+        if self.leave.has_begun() { Mono::FAR } else { self.join.compare_at(&self.member_table) }
     }
 
     pub(super) fn ready_timeout(&mut self, now: Now) {
@@ -25,7 +25,7 @@ impl Gossip {
         self.join.set_awaits_dead_source(!self.awaited_members(now).is_empty());
         let is_held = self.with_forming(now, |forming, cx| forming.holds_cold_start(now.mono, &cx.view));
         self.join.set_held(is_held);
-        let mut peers = self.join.take_comparisons(now.mono, has_met, &self.roster, &mut self.rng);
+        let mut peers = self.join.take_comparisons(now.mono, has_met, &self.member_table, &mut self.rng);
         // Heartbeats bypass the bandwidth limit, which the handshakes of a mass restart may have used up.
         if peers.len() > 1 && self.budget.available(now.mono, Class::Members) == 0 {
             peers.truncate(1);
@@ -43,16 +43,20 @@ impl Gossip {
         }
         let is_presumed = |id| {
             let after = self.config.locks.presume_dead_after.map(Duration::from_micros);
-            self.roster.presumable_from(id).zip(after).is_some_and(|(from, after)| from + after <= now.mono)
+            self.member_table
+                .presumable_from(id)
+                .zip(after)
+                .is_some_and(|(from, after)| from + after <= now.mono)
         };
-        let is_displaced = |id| self.roster.profile(id).is_some_and(|p| self.live_at(p.address).is_some());
+        let is_displaced =
+            |id| self.member_table.profile(id).is_some_and(|p| self.live_at(p.address).is_some());
         let may_run = |id: &MemberId| !(self.has_exit_evidence(*id) || is_presumed(*id) || is_displaced(*id));
-        self.join.dead_sources(&self.roster).filter(may_run).take(AWAITS_MAX).collect()
+        self.join.dead_sources(&self.member_table).filter(may_run).take(AWAITS_MAX).collect()
     }
 
     /// The names and addresses of the dead members whose state this member is waiting for.
     pub fn awaited_sources(&self, now: Now) -> Vec<(Arc<str>, SocketAddr)> {
-        let profiles = self.awaited_members(now).into_iter().filter_map(|id| self.roster.profile(id));
+        let profiles = self.awaited_members(now).into_iter().filter_map(|id| self.member_table.profile(id));
         profiles.map(|profile| (profile.name.clone(), profile.address)).collect()
     }
 
@@ -75,7 +79,7 @@ impl Gossip {
     /// Records that this member may become synced from the state of `sender`, and would then lack the same updates.
     pub(super) fn record_state_source(&mut self, sender: Sender<'_>) {
         if sender.is_stale && !self.join.is_ready() {
-            self.forming.record_stale_source(sender.id, &self.roster);
+            self.forming.record_stale_source(sender.id, &self.member_table);
         }
     }
 

@@ -4,9 +4,9 @@ use super::Gossip;
 use crate::replication::sync::{Arrived, MergeOutcome};
 use crate::shared::budget::Class;
 use crate::shared::member::{Claim, Liveness, Member, MemberId};
+use crate::shared::member_table::Merged;
 use crate::shared::output::Event;
 use crate::shared::record::{Record, RumorId};
-use crate::shared::roster::Merged;
 use crate::shared::wire::{HOP_COLD, Message, Span};
 use crate::time::Now;
 
@@ -57,7 +57,7 @@ impl Gossip {
             Record::Member(member) => {
                 let is_new = self.merge_member(now, member, source);
                 if !is_new && matches!(source, Source::Rumor(_)) {
-                    let id = self.roster.hasher().member_rumor(&member.profile);
+                    let id = self.member_table.hasher().member_rumor(&member.profile);
                     self.rumors.handle_known_record(from, id);
                 }
                 if source == Source::Quiet {
@@ -72,7 +72,7 @@ impl Gossip {
     /// Tells a peer that still lists the process `old` that a newer process took its name and has since died
     /// or left (`S6`). Anti-entropy compares only live members, so the peer would never learn this otherwise.
     fn send_successor(&mut self, to: MemberId, old: &Member) {
-        let newer = self.roster.by_name(old.name()).filter(|known| {
+        let newer = self.member_table.by_name(old.name()).filter(|known| {
             let is_newer = (known.profile.generation, known.id()) > (old.profile.generation, old.id());
             is_newer && !known.liveness.is_live()
         });
@@ -86,7 +86,7 @@ impl Gossip {
     pub(super) fn record_arrived(&mut self, now: Now, id: RumorId, outcome: MergeOutcome) -> Arrived {
         let is_new = outcome == MergeOutcome::Stored;
         self.rumors.handle_arrived(id);
-        self.transfer.handle_arrived(now, id, &self.roster);
+        self.transfer.handle_arrived(now, id, &self.member_table);
         self.rumor_counts.records_new += u64::from(is_new);
         self.rumor_counts.records_known += u64::from(!is_new);
         self.sync.handle_arrived(now, id, outcome)
@@ -101,9 +101,9 @@ impl Gossip {
             record.liveness = Liveness::Alive;
         }
         let id = record.id();
-        let rumor = self.roster.hasher().member_rumor(&record.profile);
-        let previous = self.roster.by_name(record.name());
-        let merged = self.roster.merge(now, &record);
+        let rumor = self.member_table.hasher().member_rumor(&record.profile);
+        let previous = self.member_table.by_name(record.name());
+        let merged = self.member_table.merge(now, &record);
         let (is_new, spread) = match &merged {
             Merged::New => {
                 self.handle_liveness_change(now, id, None);
@@ -128,9 +128,10 @@ impl Gossip {
                 }
                 if *profile {
                     self.update_locks_member(now, id);
-                    self.detector.handle_member(now, id, &self.roster, &mut self.rng);
+                    self.detector.handle_member(now, id, &self.member_table, &mut self.rng);
                     // The record can arrive after a leave or a death. A revival then reports the new profile.
-                    if let Some(member) = self.roster.get(id).filter(|member| member.liveness.is_live()) {
+                    if let Some(member) = self.member_table.get(id).filter(|member| member.liveness.is_live())
+                    {
                         self.emit(Event::MemberUpdated(member));
                     }
                 }
@@ -138,7 +139,7 @@ impl Gossip {
             }
             Merged::Unchanged | Merged::Stale => (false, false),
             Merged::MyName => {
-                self.join.handle_name_rival(now, &record, &self.roster);
+                self.join.handle_name_rival(now, &record, &self.member_table);
                 (false, false)
             }
             Merged::Refused(_) => {
@@ -163,7 +164,7 @@ impl Gossip {
             Source::Relay(_) if !spread => Some(0),
             _ => source.next_hop(),
         };
-        if let (true, Some(hop), Some(member)) = (is_new, hop, self.roster.get(id)) {
+        if let (true, Some(hop), Some(member)) = (is_new, hop, self.member_table.get(id)) {
             if spread {
                 self.rumors.put_member(now, member, rumor, hop, false, &mut self.rng);
             } else {
@@ -176,7 +177,7 @@ impl Gossip {
 
     /// Removes all state for a member ID, after the instance was replaced or the member was forgotten.
     pub(super) fn remove_member_state(&mut self, now: Now, old: MemberId) {
-        self.detector.handle_member(now, old, &self.roster, &mut self.rng);
+        self.detector.handle_member(now, old, &self.member_table, &mut self.rng);
         self.forget(now, old);
         self.staleness.handle_forgotten(old);
         self.record_writer_gone(now, old);

@@ -8,7 +8,7 @@ use crate::rng::Rng;
 use crate::shared::entry::Version;
 use crate::shared::entry::writer::Writer;
 use crate::shared::member::MemberId;
-use crate::shared::roster::{Roster, ring_position};
+use crate::shared::member_table::{MemberTable, ring_position};
 use crate::time::Now;
 
 /// Generates a random member ID. The ID is never 0, and avoids the bit patterns that mark a short
@@ -21,9 +21,9 @@ pub(super) fn generate_member_id(rng: &mut Rng) -> MemberId {
 
 /// The member that wrote this version. A marked version (`S10`, `S14`) stores only the writer's ring
 /// position, so its writer can be found only while that member is live.
-pub(super) fn writer_of(version: Version, roster: &Roster) -> MemberId {
+pub(super) fn writer_of(version: Version, member_table: &MemberTable) -> MemberId {
     let Some(place) = Writer::of(version).id_low() else { return version.writer };
-    let found = roster.live_at(roster.live_count_below(place));
+    let found = member_table.live_at(member_table.live_count_below(place));
     found.filter(|id| ring_position(*id) == place).unwrap_or(version.writer)
 }
 
@@ -47,15 +47,18 @@ impl Gossip {
     }
 
     pub(super) fn writer_of(&self, version: Version) -> MemberId {
-        writer_of(version, &self.roster)
+        writer_of(version, &self.member_table)
     }
 
-    /// The name of the member that wrote this version, if the roster still has that member.
+    /// The name of the member that wrote this version, if the member table still has that member.
     pub(super) fn origin_of(&self, version: Version) -> Option<Arc<str>> {
         let departed = || {
-            let mut gone = Writer::of(version).is_update().then(|| self.roster.gone())?;
-            self.roster.profile(gone.find(|(id, _)| version.is_written_by(*id))?.0)
+            let mut gone = Writer::of(version).is_update().then(|| self.member_table.gone())?;
+            self.member_table.profile(gone.find(|(id, _)| version.is_written_by(*id))?.0)
         };
-        self.roster.profile(self.writer_of(version)).or_else(departed).map(|profile| profile.name.clone())
+        self.member_table
+            .profile(self.writer_of(version))
+            .or_else(departed)
+            .map(|profile| profile.name.clone())
     }
 }

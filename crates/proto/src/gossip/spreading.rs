@@ -16,18 +16,21 @@ impl Gossip {
         self.extend_leave(now);
         self.notify_handover_of_entry(now, &entry, id);
         let record = Record::Entry(entry.clone());
-        if self.relay.carries(&record) || self.relay.should_batch_large_entry(now.mono, &record, &self.roster)
+        if self.relay.carries(&record)
+            || self.relay.should_batch_large_entry(now.mono, &record, &self.member_table)
         {
             self.rumors.drop_entry(&entry.key);
             // Without peers, there is no need to queue the entry. A leaving member does not count itself as
             // live, so a count of 1 then means one peer.
-            if self.roster.live_count() <= 1 && !self.leave.has_begun() && self.own_records_from() <= now.mono
+            if self.member_table.live_count() <= 1
+                && !self.leave.has_begun()
+                && self.own_records_from() <= now.mono
             {
                 self.relay.put_unsent(now.mono, id);
                 return false;
             }
             let is_queued = self.relay.put_entry(now.mono, record, id);
-            self.relay.make_full_batches(now.mono, &self.roster);
+            self.relay.make_full_batches(now.mono, &self.member_table);
             return !is_queued || self.relay.is_batch_queue_nearly_full();
         }
         !self.rumors.put_entry(now, entry, id, 0, true, &mut self.rng)
@@ -47,8 +50,8 @@ impl Gossip {
 
     /// Replicates this member's own record after a change.
     pub(super) fn replicate_own_record(&mut self, now: Now) {
-        let me = self.roster.me();
-        let id = self.roster.hasher().member_rumor(&me.profile);
+        let me = self.member_table.me();
+        let id = self.member_table.hasher().member_rumor(&me.profile);
         self.replicate_member_record(now, me, id, true);
     }
 }

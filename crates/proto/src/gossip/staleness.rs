@@ -11,7 +11,7 @@ impl Gossip {
     /// If not, asks the peer for its synchronization history, to find out whether either was away for too
     /// long.
     pub(super) fn may_exchange_old(&mut self, now: Now, peer: MemberId) -> bool {
-        let is_allowed = self.staleness.may_exchange_old(now, peer, &self.roster);
+        let is_allowed = self.staleness.may_exchange_old(now, peer, &self.member_table);
         if !is_allowed {
             self.request_history(now, peer);
         }
@@ -22,8 +22,8 @@ impl Gossip {
     /// download, it goes to the member that serves the download instead.
     pub(super) fn request_history(&mut self, now: Now, peer: MemberId) {
         let peer = self.staleness.history_partner(peer);
-        if let Some(message) = self.staleness.next_request(now, peer, &self.roster) {
-            self.transfer.send(now, peer, message, &self.roster);
+        if let Some(message) = self.staleness.next_request(now, peer, &self.member_table) {
+            self.transfer.send(now, peer, message, &self.member_table);
         }
     }
 
@@ -37,11 +37,11 @@ impl Gossip {
     }
 
     pub(super) fn compare_history(&mut self, now: Now, from: MemberId, theirs: HistorySummary) {
-        let (verdict, reply) = self.staleness.handle_history(now, from, theirs, &self.roster);
+        let (verdict, reply) = self.staleness.handle_history(now, from, theirs, &self.member_table);
         let was_requested = reply.is_none();
         if let Some(message) = reply {
             self.send_births_for_join(now, from);
-            self.transfer.answer(now, from, message, &self.roster);
+            self.transfer.answer(now, from, message, &self.member_table);
         }
         if verdict != Reconciliation::Later && was_requested && !self.join.is_joining() {
             self.health.heal.record_contact(now.mono, from, self.config.detector.patience);

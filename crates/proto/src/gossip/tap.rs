@@ -52,7 +52,7 @@ impl Gossip {
         let decoded = wire::decode(plain, &limits, framing).ok()?;
         let summarize = |message: Message| MessageSummary {
             kind: Message::label(message.number()),
-            detail: detail_of(message, self.roster.hasher()),
+            detail: detail_of(message, self.member_table.hasher()),
         };
         Some(PacketSummary {
             sender: decoded.header.sender,
@@ -64,7 +64,7 @@ impl Gossip {
     /// The ID of this member's version of a key, which can be a tombstone, and whether that version is a hot
     /// rumor here. `None` if the member has no version.
     pub fn rumor_of(&self, key: &[u8]) -> Option<(RumorId, bool)> {
-        let hasher = self.roster.hasher();
+        let hasher = self.member_table.hasher();
         let id = hasher.version(hasher.key_hash(key), key, self.store.version_of(key)?).rumor();
         Some((id, self.rumors.is_entry_hot(key, id)))
     }

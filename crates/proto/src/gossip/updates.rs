@@ -16,8 +16,8 @@ use crate::shared::budget::Class;
 use crate::shared::entry::{Entry, Version};
 use crate::shared::history::Ranking;
 use crate::shared::member::MemberId;
+use crate::shared::member_table::MemberTable;
 use crate::shared::output::{CallError, Event};
-use crate::shared::roster::Roster;
 use crate::shared::wire::Message;
 use crate::state::store::Store;
 use crate::time::{HybridClock, Mono, Now};
@@ -61,8 +61,8 @@ impl PeerProbes for Detector {
         Detector::is_probed_or_suspect(self, id)
     }
 
-    fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        self.probe_if_live(now, id, roster);
+    fn probe(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
+        self.probe_if_live(now, id, member_table);
         // Also check that the member receives this member's datagrams. Any datagram from the member completes
         // the probe above, so the probe misses a link that fails only in the outgoing direction.
         self.check_link(now, id);
@@ -155,14 +155,14 @@ impl Gossip {
     /// What the atomic update under the lock `request` is waiting for; `None` if there is no such update.
     pub fn update_status(&self, now: Now, request: u64, key: &[u8]) -> Option<UpdateStatus> {
         let (locks, lock_time) = (&self.locking.locks, self.locking.clock(now));
-        let view = UpdateView { now, roster: &self.roster, store: &self.store, locks, lock_time };
+        let view = UpdateView { now, member_table: &self.member_table, store: &self.store, locks, lock_time };
         self.updates.status(view, request, key)
     }
 
     /// Discards an atomic update, whether or not it has finished. Anti-entropy replicates anything that it
     /// wrote.
     pub fn end_update(&mut self, request: u64, key: &[u8]) {
-        self.updates.remove(request, self.roster.hasher().key_hash(key));
+        self.updates.remove(request, self.member_table.hasher().key_hash(key));
     }
 
     /// The number of keys whose updates wait for a value that no live member has (`U11`).
@@ -196,7 +196,7 @@ impl Gossip {
             queued_messages: self.outbox.len,
             lock_time: self.locking.clock(now),
             locks: &self.locking.locks,
-            roster: &self.roster,
+            member_table: &self.member_table,
             store: &mut self.store,
             peers: &mut self.detector,
         };

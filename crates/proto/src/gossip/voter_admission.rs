@@ -20,7 +20,9 @@ impl Gossip {
 
     /// The ID of the voter group that this member belongs to, if it is a voter.
     pub(crate) fn own_voter_group(&self) -> Option<u64> {
-        self.locks_term().filter(|term| term.voters.contains(&self.roster.my_id())).map(|term| term.group)
+        self.locks_term()
+            .filter(|term| term.voters.contains(&self.member_table.my_id()))
+            .map(|term| term.group)
     }
 
     /// Records that this member may have missed writes, if it has just been removed from the lock voters. It

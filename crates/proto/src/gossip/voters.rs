@@ -29,7 +29,7 @@ impl Gossip {
     pub fn voters(&self) -> Vec<Voter> {
         let Some(state) = self.locks_state() else { return Vec::new() };
         let describe = |voter: &hearsay_locks::VoterState| {
-            let profile = self.roster.profile(voter.id);
+            let profile = self.member_table.profile(voter.id);
             let record = self.forming.record_of(voter.id);
             Voter {
                 id: voter.id,

@@ -9,7 +9,7 @@ use hearsay_base::Backoff;
 use super::heal::Heal;
 use crate::shared::config::Config;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::tables::Recent;
 use crate::time::{Mono, Now, Second};
 
@@ -177,9 +177,9 @@ impl Capacity {
 
     /// Counts a replicated entry that did not fit in the store. Returns whether its writer must be sent
     /// STORE_FULL.
-    pub fn record_refused(&mut self, now: Mono, writer: MemberId, roster: &Roster) -> bool {
+    pub fn record_refused(&mut self, now: Mono, writer: MemberId, member_table: &MemberTable) -> bool {
         self.count_refused();
-        if !roster.is_live(writer) {
+        if !member_table.is_live(writer) {
             return false;
         }
         self.refused_writers.insert(now, writer, ());
@@ -187,9 +187,9 @@ impl Capacity {
     }
 
     /// Returns the writers of rejected entries that must be sent STORE_FULL again.
-    pub fn take_due_notices(&mut self, now: Mono, roster: &Roster) -> Vec<MemberId> {
+    pub fn take_due_notices(&mut self, now: Mono, member_table: &MemberTable) -> Vec<MemberId> {
         let writers = self.refused_writers.iter(now).map(|(id, ())| *id);
-        writers.filter(|id| roster.is_live(*id) && self.notified.insert_new(now, *id)).collect()
+        writers.filter(|id| member_table.is_live(*id) && self.notified.insert_new(now, *id)).collect()
     }
 
     /// Resets the count of rejected entries and stops notifying their writers.
@@ -204,8 +204,8 @@ impl Capacity {
     }
 
     /// The names of the live members that reject this member's entries because their store is full.
-    pub fn full_members(&self, now: Mono, roster: &Roster) -> Vec<Arc<str>> {
-        let ids = self.full_members.iter(now).map(|(id, ())| *id).filter(|id| roster.is_live(*id));
-        ids.filter_map(|id| roster.profile(id)).map(|profile| profile.name.clone()).collect()
+    pub fn full_members(&self, now: Mono, member_table: &MemberTable) -> Vec<Arc<str>> {
+        let ids = self.full_members.iter(now).map(|(id, ())| *id).filter(|id| member_table.is_live(*id));
+        ids.filter_map(|id| member_table.profile(id)).map(|profile| profile.name.clone()).collect()
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::shared::member::{Member, MemberId};
-use crate::shared::roster::{GENERATION_AHEAD_MAX, Roster};
+use crate::shared::member_table::{GENERATION_AHEAD_MAX, MemberTable};
 use crate::tables::{Recent, make_room};
 use crate::time::{Mono, Now, Wall, millis};
 
@@ -302,10 +302,16 @@ impl Clocks {
     }
 
     /// The clocks that are over 10 s off, each with the name of its member.
-    pub fn named_wrong_clocks(&self, now: Mono, roster: &Roster) -> Vec<(ClockOff, Option<Arc<str>>)> {
+    pub fn named_wrong_clocks(
+        &self,
+        now: Mono,
+        member_table: &MemberTable,
+    ) -> Vec<(ClockOff, Option<Arc<str>>)> {
         let name_of = |off: &ClockOff| match off {
             ClockOff::Own(_) => None,
-            ClockOff::Member(id, _) | ClockOff::Unclear(id, _) => roster.profile(*id).map(|p| p.name.clone()),
+            ClockOff::Member(id, _) | ClockOff::Unclear(id, _) => {
+                member_table.profile(*id).map(|p| p.name.clone())
+            }
             ClockOff::Far(name, ..) => Some(Arc::clone(name)),
         };
         let named = self.wrong_clocks(now).into_iter().map(|off| {

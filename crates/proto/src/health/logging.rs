@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::shared::entry::NAMESPACED;
 use crate::shared::log_record::{Fact, LogLevel, LogRecord};
 use crate::shared::member::{Accuser, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::Mono;
 
 /// Entries that the store rejects for the same reason are logged at most this often, with a count.
@@ -46,7 +46,7 @@ impl Logger {
         &mut self,
         now: Mono,
         rejection: &Rejection<'_>,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> Option<LogRecord> {
         let (logged_at, count) = self.refusals.entry(rejection.reason).or_insert((Mono(0), 0));
         *count += 1;
@@ -57,8 +57,8 @@ impl Logger {
         let facts = vec![
             ("reason", Fact::Text(Arc::from(rejection.reason))),
             key_fact(rejection.key),
-            ("writer", name(roster, rejection.writer)),
-            ("from", name(roster, rejection.from)),
+            ("writer", name(member_table, rejection.writer)),
+            ("from", name(member_table, rejection.from)),
             ("refusedSinceLastLine", Fact::Number(std::mem::take(count) as f64)),
         ];
         Some(LogRecord { level: LogLevel::Warn, text: "rejected a replicated entry", facts })
@@ -68,7 +68,7 @@ impl Logger {
 /// Logs that this member suspects `id`, because `pings` direct pings and the pings of `relays` other members
 /// got no reply.
 pub fn failed_probe(
-    roster: &Roster,
+    member_table: &MemberTable,
     id: MemberId,
     phi_value: f64,
     pings: u32,
@@ -76,7 +76,7 @@ pub fn failed_probe(
     has_relay_answered: bool,
 ) -> LogRecord {
     let facts = vec![
-        ("member", name(roster, id)),
+        ("member", name(member_table, id)),
         ("phi", phi(phi_value)),
         ("pingsUnanswered", Fact::Number(f64::from(pings))),
         ("relaysAsked", Fact::Number(relays as f64)),
@@ -87,20 +87,20 @@ pub fn failed_probe(
 }
 
 /// Logs that this member suspects `id`, because it has seen the process exit.
-pub fn process_exit(roster: &Roster, id: MemberId) -> LogRecord {
+pub fn process_exit(member_table: &MemberTable, id: MemberId) -> LogRecord {
     let text = "suspecting a member: its connection and its ports are closed";
-    LogRecord { level: LogLevel::Info, text, facts: vec![("member", name(roster, id))] }
+    LogRecord { level: LogLevel::Info, text, facts: vec![("member", name(member_table, id))] }
 }
 
 /// Logs that `id` has become a suspect.
-pub fn suspicion(roster: &Roster, id: MemberId, accusers: &[Accuser]) -> LogRecord {
-    let facts = vec![("member", name(roster, id)), ("accusers", accuser_list(roster, accusers))];
+pub fn suspicion(member_table: &MemberTable, id: MemberId, accusers: &[Accuser]) -> LogRecord {
+    let facts = vec![("member", name(member_table, id)), ("accusers", accuser_list(member_table, accusers))];
     LogRecord { level: LogLevel::Info, text: "memberSuspected", facts }
 }
 
 /// Logs that `id` was declared dead after a suspicion and `unanswered` final checks.
 pub fn death(
-    roster: &Roster,
+    member_table: &MemberTable,
     id: MemberId,
     accusers: &[Accuser],
     suspected_for: Duration,
@@ -108,8 +108,8 @@ pub fn death(
     is_declared_by_others: bool,
 ) -> LogRecord {
     let facts = vec![
-        ("member", name(roster, id)),
-        ("accusers", accuser_list(roster, accusers)),
+        ("member", name(member_table, id)),
+        ("accusers", accuser_list(member_table, accusers)),
         ("suspectedForMs", millis(suspected_for)),
         ("questionsUnanswered", Fact::Number(f64::from(unanswered))),
         ("declaredDeadByOthers", Fact::Flag(is_declared_by_others)),
@@ -118,8 +118,8 @@ pub fn death(
 }
 
 /// Logs that this member treats `id` as dead, because no peer answers at all.
-pub fn death_in_isolation(roster: &Roster, id: MemberId) -> LogRecord {
-    let facts = vec![("member", name(roster, id)), ("nobodyAnswersThisMember", Fact::Flag(true))];
+pub fn death_in_isolation(member_table: &MemberTable, id: MemberId) -> LogRecord {
+    let facts = vec![("member", name(member_table, id)), ("nobodyAnswersThisMember", Fact::Flag(true))];
     LogRecord { level: LogLevel::Warn, text: "memberDied", facts }
 }
 
@@ -131,14 +131,14 @@ pub fn merge(from: Option<SocketAddr>) -> LogRecord {
 }
 
 /// The name of a member, or its ID if the name is unknown.
-fn name(roster: &Roster, id: MemberId) -> Fact {
-    Fact::Text(roster.profile(id).map_or_else(|| Arc::from(format!("{id:?}")), |p| p.name.clone()))
+fn name(member_table: &MemberTable, id: MemberId) -> Fact {
+    Fact::Text(member_table.profile(id).map_or_else(|| Arc::from(format!("{id:?}")), |p| p.name.clone()))
 }
 
-fn accuser_list(roster: &Roster, accusers: &[Accuser]) -> Fact {
+fn accuser_list(member_table: &MemberTable, accusers: &[Accuser]) -> Fact {
     let describe = |accuser: &Accuser| {
         let why = accuser.phi().map_or(("sawProcessEnd", Fact::Flag(true)), |value| ("phi", phi(value)));
-        Fact::Group(vec![("member", name(roster, accuser.id)), why])
+        Fact::Group(vec![("member", name(member_table, accuser.id)), why])
     };
     Fact::List(accusers.iter().map(describe).collect())
 }

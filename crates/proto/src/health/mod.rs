@@ -25,7 +25,7 @@ pub use foreign_seeds::SeedMismatch;
 pub use reports::Lost;
 
 use crate::shared::config::Config;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::Mono;
 
 /// Up to this many members, a health check may read the whole member table each time.
@@ -34,8 +34,9 @@ const SCAN_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(5);
 
 /// How long a finding stays valid if it needs a scan of the member table. Health is checked every second, and
 /// its cost must not grow with the cluster.
-pub fn scan_interval(roster: &Roster) -> Duration {
-    let members = Some(roster.live_count() + roster.dead()).filter(|count| *count > SCANNED_MEMBERS_MAX);
+pub fn scan_interval(member_table: &MemberTable) -> Duration {
+    let members =
+        Some(member_table.live_count() + member_table.dead()).filter(|count| *count > SCANNED_MEMBERS_MAX);
     SCAN_INTERVAL_PER_MEMBER * members.map_or(0, |count| u32::try_from(count).unwrap_or(u32::MAX))
 }
 
@@ -78,15 +79,15 @@ impl Health {
         now: Mono,
         mut seeds: Vec<SocketAddr>,
         is_alone: bool,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> Vec<SocketAddr> {
-        let others = live_peers(roster);
+        let others = live_peers(member_table);
         seeds.retain(|address| !self.is_unjoinable(now, address));
         // Members that share the same wrong encryption keys still find each other, so having peers is not
         // enough. Report the unresponsive seeds if they outnumber the live members.
         let outnumber = |seeds: &[SocketAddr]| is_alone || seeds.len() > others + 1;
         if others > 0 && outnumber(&seeds) {
-            seeds.retain(|&address| !roster.live_profiles().any(|profile| profile.address == address));
+            seeds.retain(|&address| !member_table.live_profiles().any(|profile| profile.address == address));
         }
         if !outnumber(&seeds) {
             seeds.clear();
@@ -101,6 +102,6 @@ impl Health {
 }
 
 /// The number of live members other than this one.
-pub fn live_peers(roster: &Roster) -> usize {
-    roster.live_count() - usize::from(roster.is_live(roster.my_id()))
+pub fn live_peers(member_table: &MemberTable) -> usize {
+    member_table.live_count() - usize::from(member_table.is_live(member_table.my_id()))
 }

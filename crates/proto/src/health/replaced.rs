@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::shared::member::{Liveness, MemberId, Profile};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::{Mono, Now};
 
 /// A new process can succeed a member if it started at most this many milliseconds before that member's
@@ -208,15 +208,15 @@ fn replaced(mut departures: Vec<Departure<'_>>, mut starts: Vec<Start<'_>>) -> B
 }
 
 /// The members that are gone, and for which a replacement has started.
-pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> {
-    let profile = |id: MemberId| roster.profile(id).map(Arc::as_ref);
+pub(super) fn replaced_members(now: Now, member_table: &MemberTable) -> BTreeSet<MemberId> {
+    let profile = |id: MemberId| member_table.profile(id).map(Arc::as_ref);
     let wall_ms = |since: Mono| now.wall.0.saturating_sub(now.mono.since(since).as_millis() as u64);
-    let departures = roster.gone().filter_map(|(id, since)| {
-        let is_death = roster.liveness(id) == Some(Liveness::Dead);
+    let departures = member_table.gone().filter_map(|(id, since)| {
+        let is_death = member_table.liveness(id) == Some(Liveness::Dead);
         Some(Departure { profile: profile(id)?, at: wall_ms(since), is_death })
     });
-    let all = roster.live_ids().chain(roster.gone().map(|(id, _)| id)).filter_map(profile);
-    let starts = all.map(|profile| Start { profile, at: roster.first_generation(profile).0 });
+    let all = member_table.live_ids().chain(member_table.gone().map(|(id, _)| id)).filter_map(profile);
+    let starts = all.map(|profile| Start { profile, at: member_table.first_generation(profile).0 });
     replaced(departures.collect(), starts.collect())
 }
 
@@ -286,7 +286,7 @@ mod tests {
 
     /// The member table of `api-1`, which has started at minute 0 with `api-2` (ID 2) and `api-3` (ID 3).
     struct Table {
-        roster: Roster,
+        member_table: MemberTable,
         minute: u64,
     }
 
@@ -294,8 +294,10 @@ mod tests {
         fn at_minute(minute: u64) -> Table {
             let day = std::time::Duration::from_secs(86_400);
             let me = Table::record(member(1, "api-1", "api", 0));
-            let mut table =
-                Table { roster: Roster::new(RecordHasher::new("test"), me, 7, 16, day), minute: 0 };
+            let mut table = Table {
+                member_table: MemberTable::new(RecordHasher::new("test"), me, 7, 16, day),
+                minute: 0,
+            };
             table.start(2, "api-2", 2);
             table.start(3, "api-3", 3);
             Table { minute, ..table }
@@ -314,17 +316,17 @@ mod tests {
         fn start(&mut self, id: u64, name: &str, host: u64) {
             let now = self.tick();
             let address = member(host, "", "", 0).address;
-            self.roster
+            self.member_table
                 .merge(now, &Table::record(Profile { address, ..member(id, name, "api", self.minute) }));
         }
 
         fn stop(&mut self, id: u64, how: Liveness) {
             let now = self.tick();
-            self.roster.set_liveness(now.mono, MemberId(id), how);
+            self.member_table.set_liveness(now.mono, MemberId(id), how);
         }
 
         fn is_replaced(&mut self, id: u64) -> bool {
-            replaced_members(self.tick(), &self.roster).contains(&MemberId(id))
+            replaced_members(self.tick(), &self.member_table).contains(&MemberId(id))
         }
     }
 
@@ -388,9 +390,9 @@ mod tests {
             })
         };
         let day = std::time::Duration::from_secs(86_400);
-        let mut roster = Roster::new(RecordHasher::new("test"), record(1, 0), 7, 64, day);
+        let mut member_table = MemberTable::new(RecordHasher::new("test"), record(1, 0), 7, 64, day);
         for id in 2..=4 {
-            roster.merge(at(id), &record(id, id));
+            member_table.merge(at(id), &record(id, id));
         }
         let mut ms = 4;
         for step in story.split(' ') {
@@ -398,13 +400,13 @@ mod tests {
             let id = || step[1..].parse::<u64>().unwrap();
             match &step[..1] {
                 "~" => ms += 60 * MINUTE,
-                "+" => drop(roster.merge(at(ms), &record(id(), ms))),
-                "-" => drop(roster.set_liveness(at(ms).mono, MemberId(id()), Liveness::Left)),
-                _ => drop(roster.set_liveness(at(ms).mono, MemberId(id()), Liveness::Dead)),
+                "+" => drop(member_table.merge(at(ms), &record(id(), ms))),
+                "-" => drop(member_table.set_liveness(at(ms).mono, MemberId(id()), Liveness::Left)),
+                _ => drop(member_table.set_liveness(at(ms).mono, MemberId(id()), Liveness::Dead)),
             }
         }
-        let found = replaced_members(at(ms), &roster);
-        roster.dead_ids().filter(|id| !found.contains(id)).map(|id| id.0).collect()
+        let found = replaced_members(at(ms), &member_table);
+        member_table.dead_ids().filter(|id| !found.contains(id)).map(|id| id.0).collect()
     }
 
     /// Checks stories at a slow and a fast pace. With `is_young`, also in a cluster that has just started.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::replaced::replaced_members;
 use super::{live_peers, scan_interval};
 use crate::shared::member::{Liveness, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::tables::Recent;
 use crate::time::{Mono, Now};
 
@@ -49,10 +49,10 @@ struct LiveAddresses {
 }
 
 impl LiveAddresses {
-    fn of(roster: &Roster) -> LiveAddresses {
+    fn of(member_table: &MemberTable) -> LiveAddresses {
         LiveAddresses {
-            addresses: roster.live_profiles().map(|p| p.address).collect(),
-            names: roster.live_profiles().map(|p| Arc::clone(&p.name)).collect(),
+            addresses: member_table.live_profiles().map(|p| p.address).collect(),
+            names: member_table.live_profiles().map(|p| Arc::clone(&p.name)).collect(),
         }
     }
 
@@ -132,13 +132,13 @@ impl Reports {
     pub fn findings(
         &self,
         now: Now,
-        roster: &Roster,
+        member_table: &MemberTable,
         is_unjoinable: impl Fn(&SocketAddr) -> bool,
     ) -> Findings {
-        let live = self.live_addresses(roster);
-        let name_of = |id: MemberId| roster.profile(id).map(|profile| profile.name.clone());
+        let live = self.live_addresses(member_table);
+        let name_of = |id: MemberId| member_table.profile(id).map(|profile| profile.name.clone());
         Findings {
-            lost: self.lost_members(now, roster),
+            lost: self.lost_members(now, member_table),
             no_stream: self.no_stream.iter(now.mono).filter_map(|(id, ())| name_of(*id)).collect(),
             no_datagram: (self.no_datagram.iter(now.mono))
                 .filter(|(address, name)| !is_unjoinable(address) && !live.has(address, name))
@@ -147,7 +147,7 @@ impl Reports {
             refused_as_full: (self.full.iter(now.mono))
                 .filter(|(address, name)| match name {
                     Some(name) => !live.has(address, name),
-                    None => live_peers(roster) == 0,
+                    None => live_peers(member_table) == 0,
                 })
                 .map(|(address, name)| (name.clone(), *address))
                 .collect(),
@@ -156,21 +156,21 @@ impl Reports {
 
     /// Collects the addresses and names of the live members. Skips the work if there is no report to compare
     /// them with.
-    fn live_addresses(&self, roster: &Roster) -> LiveAddresses {
+    fn live_addresses(&self, member_table: &MemberTable) -> LiveAddresses {
         let has_no_reports =
             self.no_datagram.iter(Mono(0)).next().is_none() && self.full.iter(Mono(0)).next().is_none();
-        if has_no_reports { LiveAddresses::default() } else { LiveAddresses::of(roster) }
+        if has_no_reports { LiveAddresses::default() } else { LiveAddresses::of(member_table) }
     }
 
-    fn lost_members(&self, now: Now, roster: &Roster) -> Vec<Lost> {
+    fn lost_members(&self, now: Now, member_table: &MemberTable) -> Vec<Lost> {
         let mut cache = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
-        let version = Some((roster.my_id(), roster.changes()));
+        let version = Some((member_table.my_id(), member_table.changes()));
         if cache.version != version && now.mono >= cache.next_scan_at {
-            let next_scan_at = now.mono + scan_interval(roster);
-            *cache = LostCache { version, next_scan_at, members: find_lost(now, roster) };
+            let next_scan_at = now.mono + scan_interval(member_table);
+            *cache = LostCache { version, next_scan_at, members: find_lost(now, member_table) };
         }
         let lost = cache.members.iter().filter_map(|(id, since)| {
-            let profile = roster.profile(*id).filter(|_| !roster.is_live(*id))?;
+            let profile = member_table.profile(*id).filter(|_| !member_table.is_live(*id))?;
             Some(Lost {
                 id: *id,
                 name: Arc::clone(&profile.name),
@@ -192,22 +192,22 @@ impl Reports {
 }
 
 /// The dead members without a replacement, most recent first, each with the time of its death.
-fn find_lost(now: Now, roster: &Roster) -> Vec<(MemberId, Mono)> {
-    if roster.dead() == 0 {
+fn find_lost(now: Now, member_table: &MemberTable) -> Vec<(MemberId, Mono)> {
+    if member_table.dead() == 0 {
         return Vec::new();
     }
-    let replaced = replaced_members(now, roster);
+    let replaced = replaced_members(now, member_table);
     let mut vacant: BTreeSet<SocketAddr> =
-        roster.dead_ids().filter_map(|id| Some(roster.profile(id)?.address)).collect();
-    for profile in roster.live_profiles() {
+        member_table.dead_ids().filter_map(|id| Some(member_table.profile(id)?.address)).collect();
+    for profile in member_table.live_profiles() {
         vacant.remove(&profile.address);
     }
     let is_lost = |id| {
-        roster.liveness(id) == Some(Liveness::Dead)
+        member_table.liveness(id) == Some(Liveness::Dead)
             && !replaced.contains(&id)
-            && roster.profile(id).is_some_and(|profile| vacant.contains(&profile.address))
+            && member_table.profile(id).is_some_and(|profile| vacant.contains(&profile.address))
     };
-    roster.gone().filter(|(id, _)| is_lost(*id)).take(LOST_MEMBERS_MAX).collect()
+    member_table.gone().filter(|(id, _)| is_lost(*id)).take(LOST_MEMBERS_MAX).collect()
 }
 
 #[cfg(test)]
@@ -226,19 +226,20 @@ mod tests {
     #[test]
     fn lost_members_are_searched_again_only_after_the_member_table_changes() {
         let now = Now { mono: Mono(0), wall: crate::time::Wall(1_700_000_000_000) };
-        let mut roster = Roster::new(RecordHasher::new("test"), member(1), 7, 16, Duration::from_secs(60));
-        let add_dead = |roster: &mut Roster, id| {
-            roster.merge(now, &member(id));
-            roster.set_liveness(now.mono, MemberId(id.into()), Liveness::Dead);
+        let mut member_table =
+            MemberTable::new(RecordHasher::new("test"), member(1), 7, 16, Duration::from_secs(60));
+        let add_dead = |member_table: &mut MemberTable, id| {
+            member_table.merge(now, &member(id));
+            member_table.set_liveness(now.mono, MemberId(id.into()), Liveness::Dead);
         };
-        add_dead(&mut roster, 2);
+        add_dead(&mut member_table, 2);
         let reports = Reports::default();
-        let count = |roster: &Roster| reports.findings(now, roster, |_| false).lost.len();
-        assert_eq!(count(&roster), 1);
+        let count = |member_table: &MemberTable| reports.findings(now, member_table, |_| false).lost.len();
+        assert_eq!(count(&member_table), 1);
         // Another search would restore the list.
         reports.lost.lock().unwrap().members.clear();
-        assert_eq!(count(&roster), 0);
-        add_dead(&mut roster, 3);
-        assert_eq!(count(&roster), 2);
+        assert_eq!(count(&member_table), 0);
+        add_dead(&mut member_table, 3);
+        assert_eq!(count(&member_table), 2);
     }
 }

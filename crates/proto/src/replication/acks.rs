@@ -12,10 +12,10 @@ use hearsay_locks::types::Term;
 use crate::rng::Rng;
 use crate::shared::entry::{Key, Version};
 use crate::shared::member::{MemberId, Profile};
+use crate::shared::member_table::MemberTable;
 use crate::shared::metrics::MessagingMetrics;
 use crate::shared::output::{CallError, Event};
 use crate::shared::record::RumorId;
-use crate::shared::roster::Roster;
 use crate::shared::wire::{Message, POLLED_KEYS_MAX, PolledKey};
 use crate::tables::Timed;
 use crate::time::{Mono, Now};
@@ -98,38 +98,43 @@ struct Waiter {
 
 impl Waiter {
     /// The live peers that have not acknowledged.
-    fn missing<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = &'a Profile> {
-        roster.live_profiles().filter(|peer| peer.id != roster.my_id() && !self.confirmed.contains(&peer.id))
+    fn missing<'a>(&'a self, member_table: &'a MemberTable) -> impl Iterator<Item = &'a Profile> {
+        member_table
+            .live_profiles()
+            .filter(|peer| peer.id != member_table.my_id() && !self.confirmed.contains(&peer.id))
     }
 
-    fn missing_member_names(&self, roster: &Roster) -> Vec<Arc<str>> {
-        self.missing(roster).take(MISSING_NAMES_MAX).map(|profile| profile.name.clone()).collect()
+    fn missing_member_names(&self, member_table: &MemberTable) -> Vec<Arc<str>> {
+        self.missing(member_table).take(MISSING_NAMES_MAX).map(|profile| profile.name.clone()).collect()
     }
 
     /// The term whose voters this call still needs for a quorum.
-    fn awaited_quorum<'a>(&self, roster: &Roster, term: Option<&'a Term>) -> Option<&'a Term> {
-        let has_version = |id| id == roster.my_id() || self.confirmed.contains(&id);
+    fn awaited_quorum<'a>(&self, member_table: &MemberTable, term: Option<&'a Term>) -> Option<&'a Term> {
+        let has_version = |id| id == member_table.my_id() || self.confirmed.contains(&id);
         term.filter(|term| self.target.lock.is_some() && !term.is_quorum(&BTreeSet::new(), has_version))
     }
 
     /// The voters that are not live and have not acknowledged, while this call needs a quorum.
-    fn unreachable_voters(&self, roster: &Roster, term: Option<&Term>) -> Vec<MemberId> {
-        let voters = self.awaited_quorum(roster, term).into_iter().flat_map(|term| &term.voters).copied();
+    fn unreachable_voters(&self, member_table: &MemberTable, term: Option<&Term>) -> Vec<MemberId> {
+        let voters =
+            self.awaited_quorum(member_table, term).into_iter().flat_map(|term| &term.voters).copied();
         voters
-            .filter(|id| *id != roster.my_id() && !roster.is_live(*id) && !self.confirmed.contains(id))
+            .filter(|id| {
+                *id != member_table.my_id() && !member_table.is_live(*id) && !self.confirmed.contains(id)
+            })
             .collect()
     }
 
-    fn is_done(&self, roster: &Roster, term: Option<&Term>) -> bool {
-        self.confirmed.len() >= needed(self.wanted, roster)
-            && self.awaited_quorum(roster, term).is_none()
-            && (self.wanted != ALL_PEERS || self.missing(roster).next().is_none())
+    fn is_done(&self, member_table: &MemberTable, term: Option<&Term>) -> bool {
+        self.confirmed.len() >= needed(self.wanted, member_table)
+            && self.awaited_quorum(member_table, term).is_none()
+            && (self.wanted != ALL_PEERS || self.missing(member_table).next().is_none())
     }
 
     /// The number of acknowledgements that count, and the number needed.
-    fn progress(&self, roster: &Roster) -> (usize, usize) {
-        let counts = |id: &&MemberId| self.wanted != ALL_PEERS || roster.is_live(**id);
-        (self.confirmed.iter().filter(counts).count(), needed(self.wanted, roster))
+    fn progress(&self, member_table: &MemberTable) -> (usize, usize) {
+        let counts = |id: &&MemberId| self.wanted != ALL_PEERS || member_table.is_live(**id);
+        (self.confirmed.iter().filter(counts).count(), needed(self.wanted, member_table))
     }
 
     fn deadline(&self) -> Mono {
@@ -137,10 +142,10 @@ impl Waiter {
     }
 }
 
-fn needed(wanted: usize, roster: &Roster) -> usize {
+fn needed(wanted: usize, member_table: &MemberTable) -> usize {
     // A leaving member can still write, but is no longer live.
     if wanted == ALL_PEERS {
-        roster.live_count() - usize::from(roster.is_live(roster.my_id()))
+        member_table.live_count() - usize::from(member_table.is_live(member_table.my_id()))
     } else {
         wanted
     }
@@ -205,9 +210,9 @@ impl ReplicationAcks {
         wanted: usize,
         age: Duration,
         timeout: Duration,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> Result<u64, CallError> {
-        let reserved = needed(wanted, roster);
+        let reserved = needed(wanted, member_table);
         if self.awaited + reserved > AWAITED_ACKS_MAX {
             return Err(CallError::TooMany { what: "awaited acknowledgements", max: AWAITED_ACKS_MAX });
         }
@@ -217,7 +222,7 @@ impl ReplicationAcks {
         let number = self.next_number;
         self.next_number += 1;
         self.awaited += reserved;
-        let doublings = usize::BITS - roster.live_count().leading_zeros();
+        let doublings = usize::BITS - member_table.live_count().leading_zeros();
         let arrives = (REPLICATION_DELAY_PER_DOUBLING * doublings).saturating_sub(age);
         let round_interval = if arrives.is_zero() { ROUND_INTERVAL } else { arrives };
         let waiter = Waiter {
@@ -235,13 +240,13 @@ impl ReplicationAcks {
         self.by_version.insert((waiter.target.asked.id(), number));
         self.by_lock.extend(waiter.target.lock.map(|lock| (lock, number)));
         self.waiters.insert(number, now.mono, waiter);
-        self.review(number, roster);
+        self.review(number, member_table);
         Ok(number)
     }
 
     /// Names of some live members that have not acknowledged the version of a wait.
-    pub fn missing(&self, number: u64, roster: &Roster) -> Vec<Arc<str>> {
-        self.waiters.get(&number).map_or(Vec::new(), |waiter| waiter.missing_member_names(roster))
+    pub fn missing(&self, number: u64, member_table: &MemberTable) -> Vec<Arc<str>> {
+        self.waiters.get(&number).map_or(Vec::new(), |waiter| waiter.missing_member_names(member_table))
     }
 
     /// Cancels a wait without emitting an event.
@@ -266,9 +271,11 @@ impl ReplicationAcks {
     }
 
     /// Finishes a call that has its acknowledgements, or else schedules its next step.
-    fn review(&mut self, number: u64, roster: &Roster) {
+    fn review(&mut self, number: u64, member_table: &MemberTable) {
         match self.waiters.get(&number) {
-            Some(waiter) if waiter.is_done(roster, self.term.as_ref()) => self.finish(number, roster),
+            Some(waiter) if waiter.is_done(member_table, self.term.as_ref()) => {
+                self.finish(number, member_table)
+            }
             Some(waiter) => self.waiters.set_due(number, waiter.deadline()),
             None => {}
         }
@@ -288,7 +295,7 @@ impl ReplicationAcks {
     pub fn handle_gone(&mut self, id: MemberId) {
         for number in self.waiters.iter().map(|(number, _)| *number).collect::<Vec<_>>() {
             self.skip_in_round(number, id);
-            // The timer reviews the call, by when the roster also has the member's successor.
+            // The timer reviews the call, by when the member table also has the member's successor.
             self.waiters.set_due(number, self.tokens_at);
         }
     }
@@ -301,22 +308,24 @@ impl ReplicationAcks {
     }
 
     /// Fails the calls under a lost lock that have no quorum, because the next holder may miss their writes.
-    pub fn handle_lock_lost(&mut self, lock: u64, roster: &Roster) {
+    pub fn handle_lock_lost(&mut self, lock: u64, member_table: &MemberTable) {
         for number in listed(&self.by_lock, lock).collect::<Vec<_>>() {
             let waiter = self.waiters.get(&number);
-            if waiter.is_some_and(|waiter| waiter.awaited_quorum(roster, self.term.as_ref()).is_some()) {
-                self.finish(number, roster);
+            if waiter.is_some_and(|waiter| waiter.awaited_quorum(member_table, self.term.as_ref()).is_some())
+            {
+                self.finish(number, member_table);
             }
         }
     }
 
-    fn finish(&mut self, number: u64, roster: &Roster) {
+    fn finish(&mut self, number: u64, member_table: &MemberTable) {
         let Some(waiter) = self.remove(number) else { return };
-        let (count, of) = waiter.progress(roster);
-        let voters = waiter.unreachable_voters(roster, self.term.as_ref());
+        let (count, of) = waiter.progress(member_table);
+        let voters = waiter.unreachable_voters(member_table, self.term.as_ref());
         let of = of + voters.len();
-        let mut missing = if count < of { waiter.missing_member_names(roster) } else { Vec::new() };
-        missing.extend(voters.iter().filter_map(|id| roster.profile(*id)).map(|voter| voter.name.clone()));
+        let mut missing = if count < of { waiter.missing_member_names(member_table) } else { Vec::new() };
+        missing
+            .extend(voters.iter().filter_map(|id| member_table.profile(*id)).map(|voter| voter.name.clone()));
         missing.truncate(MISSING_NAMES_MAX);
         let event = Event::Confirmed { waiter: number, count: count as u64, of: of as u64, missing };
         self.actions.push_back(AckAction::Emit(event));
@@ -380,13 +389,13 @@ impl ReplicationAcks {
     }
 
     /// Handles a SEEN message, with which `from` acknowledges that it has the versions `ids`.
-    pub fn handle_seen(&mut self, from: MemberId, ids: &[RumorId], roster: &Roster) {
+    pub fn handle_seen(&mut self, from: MemberId, ids: &[RumorId], member_table: &MemberTable) {
         for id in ids {
             for number in listed(&self.by_version, *id).collect::<Vec<_>>() {
                 if self.waiters.get_mut(&number).is_some_and(|waiter| waiter.confirmed.insert(from)) {
                     self.metrics.seen_received += 1;
                     self.skip_in_round(number, from);
-                    self.review(number, roster);
+                    self.review(number, member_table);
                 }
             }
         }
@@ -406,7 +415,7 @@ impl ReplicationAcks {
     pub fn handle_timeout(
         &mut self,
         now: Now,
-        roster: &Roster,
+        member_table: &MemberTable,
         rng: &mut Rng,
         newer: impl Fn(&Target) -> Option<RumorId>,
     ) {
@@ -417,20 +426,20 @@ impl ReplicationAcks {
             if self.tokens == POLL_BURST { now.mono } else { self.tokens_at + POLL_INTERVAL * gained };
         while let Some(number) = self.waiters.next_due(now.mono) {
             if self.waiters.get(&number).is_some_and(|waiter| waiter.until <= now.mono) {
-                self.finish(number, roster);
+                self.finish(number, member_table);
             } else {
-                self.start_round_if_due(now.mono, number, roster, rng);
-                self.review(number, roster);
+                self.start_round_if_due(now.mono, number, member_table, rng);
+                self.review(number, member_table);
             }
         }
         while self.tokens > 0 {
             let Some(to) = self.next_polled_member() else { break };
             self.tokens -= 1;
-            self.poll(now.mono, to, roster, &newer);
+            self.poll(now.mono, to, member_table, &newer);
         }
     }
 
-    fn start_round_if_due(&mut self, now: Mono, number: u64, roster: &Roster, rng: &mut Rng) {
+    fn start_round_if_due(&mut self, now: Mono, number: u64, member_table: &MemberTable, rng: &mut Rng) {
         let Some(waiter) = self.waiters.get_mut(&number).filter(|waiter| waiter.deadline() <= now) else {
             return;
         };
@@ -439,10 +448,10 @@ impl ReplicationAcks {
         }
         waiter.has_polled = true;
         waiter.next_round = now + waiter.round_interval;
-        let (count, of) = waiter.progress(roster);
-        let others = roster
+        let (count, of) = waiter.progress(member_table);
+        let others = member_table
             .pick(rng, of.saturating_sub(count) + EXTRA_POLLED_MEMBERS, |id| !waiter.confirmed.contains(&id));
-        for id in others.into_iter().filter(|id| roster.is_live(*id)) {
+        for id in others.into_iter().filter(|id| member_table.is_live(*id)) {
             waiter.unpolled.insert(id);
             self.by_unpolled.insert((id, number));
             self.polling.insert(number);
@@ -456,7 +465,13 @@ impl ReplicationAcks {
     }
 
     /// Polls a member for as many calls as fit in one message.
-    fn poll(&mut self, now: Mono, to: MemberId, roster: &Roster, newer: impl Fn(&Target) -> Option<RumorId>) {
+    fn poll(
+        &mut self,
+        now: Mono,
+        to: MemberId,
+        member_table: &MemberTable,
+        newer: impl Fn(&Target) -> Option<RumorId>,
+    ) {
         let mut ids = BTreeSet::new();
         let mut keys = Vec::new();
         // A call adds up to two IDs.
@@ -480,7 +495,7 @@ impl ReplicationAcks {
                 }
             }
             self.skip_in_round(number, to);
-            self.review(number, roster);
+            self.review(number, member_table);
         }
         self.metrics.polls_sent += 1;
         self.actions.push_back(AckAction::Send { to, message: Message::Poll(ids.into_iter().collect()) });

@@ -49,7 +49,7 @@ impl Endpoint {
         self.streams.shared.with(|gossip, _| gossip.id()).unwrap()
     }
 
-    /// Adds a live member to the roster.
+    /// Adds a live member to the member table.
     fn add_peer(&self, address: SocketAddr) {
         let (name, generation, tags) = (Arc::from("peer"), Generation(1), Tags::new());
         let profile = Arc::new(Profile { name, generation, id: MemberId(77), revision: 0, address, tags });

@@ -22,9 +22,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hearsay_proto::member::{HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, IS_FORWARDED, Member, Tags};
+use hearsay_proto::member_table::share_profiles;
 use hearsay_proto::output::StreamId;
 use hearsay_proto::rng::Rng;
-use hearsay_proto::roster::share_profiles;
 use hearsay_proto::time::{Mono, Now, Wall};
 use hearsay_proto::{Config, Event, Gossip, Identity, Seed};
 

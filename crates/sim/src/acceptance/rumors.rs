@@ -111,8 +111,8 @@ fn burst(seed: u64, tasks: &mut Vec<Task>) {
 
 fn ten_thousand_members(seed: u64, tasks: &mut Vec<Task>) {
     push(tasks, "single", 500_000.0, move || {
-        let roster = large_model::roster(10_000);
-        let spread = |run| large_model::spread(&Config::lan(), &roster, 0.0, seed << 16 ^ run);
+        let member_table = large_model::member_table(10_000);
+        let spread = |run| large_model::spread(&Config::lan(), &member_table, 0.0, seed << 16 ^ run);
         let spreads: Vec<large_model::Spread> = (0..20).map(spread).collect();
         let mean = |of: fn(&large_model::Spread) -> f64| Quantiles::of(spreads.iter().map(of).collect()).mean;
         let row = Row::new("one update, loss 0 %", 10_000, "20 updates, lean model");

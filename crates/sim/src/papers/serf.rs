@@ -50,9 +50,10 @@ const TABLE: [(usize, f64, [f64; 3]); 7] = [
 pub fn rows(effort: &Effort) -> Vec<Row> {
     let mut rows = Vec::new();
     for (n, loss, published) in TABLE.into_iter().filter(|row| row.0 <= effort.members_max) {
-        let roster = large_model::roster(n);
+        let member_table = large_model::member_table(n);
         let writes = (effort.runs * 100 / n).clamp(3, 100).min(effort.runs);
-        let spread = |write| large_model::spread(&Config::lan(), &roster, loss, effort.seed << 20 ^ write);
+        let spread =
+            |write| large_model::spread(&Config::lan(), &member_table, loss, effort.seed << 20 ^ write);
         let spreads: Vec<Spread> = (0..writes as u64).map(spread).collect();
         let mut serf = Row::new(format!("serf-formula, loss {loss}"), n, "formula");
         let mut ours = Row::new(format!("hearsay, loss {loss}"), n, format!("{writes} writes, lean"));

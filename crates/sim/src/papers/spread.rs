@@ -116,7 +116,7 @@ pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
     let mut rows = Vec::new();
     for (size, n) in effort.sizes().into_iter().enumerate() {
         let runs = (effort.runs * 100 / n).clamp(2, 50).max(40_000 / n);
-        let roster = large_model::roster(n);
+        let member_table = large_model::member_table(n);
         let kinds = [
             ("default", None, 3, Callers::PushPull),
             ("push-pull", Some(Style::PushPull), 1, Callers::PushPull),
@@ -139,7 +139,7 @@ pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
             let Some(rounds) = mean_rounds.or_else(median) else { continue };
             let config = style.map_or(Config::lan(), |style| persistent(style, peers));
             let tick_ms = config.gossip.interval.as_secs_f64() * 1e3;
-            let spread = |run| large_model::spread(&config, &roster, 0.0, effort.seed << 16 ^ run);
+            let spread = |run| large_model::spread(&config, &member_table, 0.0, effort.seed << 16 ^ run);
             let spreads: Vec<large_model::Spread> = (0..runs as u64).map(spread).collect();
             let ticks = mean(spreads.iter().map(|spread| spread.all_ms() / tick_ms));
             let mut row =
@@ -169,8 +169,8 @@ pub fn plot(seed: u64) -> Plot {
     let mut curves = Vec::new();
     for (name, config) in [("hearsay", &Config::lan()), ("hearsay, push", &rumors)] {
         for n in [100, 1_000] {
-            let roster = large_model::roster(n);
-            let times_of = |run| large_model::spread(config, &roster, 0.0, seed << 16 ^ run).times_ms;
+            let member_table = large_model::member_table(n);
+            let times_of = |run| large_model::spread(config, &member_table, 0.0, seed << 16 ^ run).times_ms;
             let all: Vec<f64> = (0..PLOTTED).flat_map(times_of).collect();
             let known = |ms: f64| all.iter().filter(|&&t| t <= ms).count() as f64;
             let of = n as f64 * PLOTTED as f64;

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearsay_proto::roster::ring_position;
+use hearsay_proto::member_table::ring_position;
 use hearsay_proto::{Config, Event};
 
 use crate::scenarios::{self, Settings};

@@ -58,7 +58,7 @@ impl Process {
     /// `Gossip::may_lock`, which a `lock` call checks before its request and after the grant.
     fn may_lock(&self) -> bool {
         let status = self.status();
-        !self.is_leaving && (status.is_synced || status.is_held || self.roster.live_count() == 1)
+        !self.is_leaving && (status.is_synced || status.is_held || self.member_table.live_count() == 1)
     }
 
     pub(super) fn handle_lock_event(&mut self, event: &LockEvent) {

@@ -54,7 +54,11 @@ impl Process {
             peers.into_iter().for_each(|id| self.send_beat(id, false));
         }
         if self.is_due(CONTACT_INTERVAL) {
-            self.roster.dead_ids().collect::<Vec<_>>().into_iter().for_each(|id| self.send_beat(id, false));
+            self.member_table
+                .dead_ids()
+                .collect::<Vec<_>>()
+                .into_iter()
+                .for_each(|id| self.send_beat(id, false));
         }
     }
 
@@ -86,7 +90,7 @@ impl Process {
             let is_suspect = !is_isolated || exited.contains(&id);
             let verdict =
                 if is_dead { Some(Liveness::Dead) } else { is_suspect.then_some(Liveness::Suspect) };
-            if verdict.is_some_and(|liveness| self.roster.set_liveness(now, id, liveness).is_some()) {
+            if verdict.is_some_and(|liveness| self.member_table.set_liveness(now, id, liveness).is_some()) {
                 self.with_forming(|forming, cx| forming.handle_member(cx, id));
             }
         }
@@ -100,8 +104,8 @@ impl Process {
         let silence = self.detector.heard_at.values().max().map_or(Duration::ZERO, |at| now.since(*at));
         self.with_forming(|forming, cx| forming.detect_absence(cx, Duration::ZERO, silence));
         self.detector.watch(id, now);
-        if let Some((incarnation, Liveness::Suspect | Liveness::Dead)) = self.roster.status(id) {
-            _ = self.roster.merge_status(now, id, incarnation.next(), Liveness::Alive);
+        if let Some((incarnation, Liveness::Suspect | Liveness::Dead)) = self.member_table.status(id) {
+            _ = self.member_table.merge_status(now, id, incarnation.next(), Liveness::Alive);
             self.with_forming(|forming, cx| forming.handle_member(cx, id));
         }
     }
@@ -116,17 +120,17 @@ impl Process {
     }
 
     pub(super) fn handle_left(&mut self, id: MemberId) {
-        if let Some((incarnation, liveness)) = self.roster.status(id)
+        if let Some((incarnation, liveness)) = self.member_table.status(id)
             && liveness != Liveness::Left
         {
-            _ = self.roster.merge_status(self.now.mono, id, incarnation.next(), Liveness::Left);
+            _ = self.member_table.merge_status(self.now.mono, id, incarnation.next(), Liveness::Left);
             self.with_forming(|forming, cx| forming.handle_member(cx, id));
         }
     }
 
     /// Whether this member knows that the process `id` was killed or has left.
     pub fn knows_of_exit(&self, id: MemberId) -> bool {
-        self.detector.exited.contains(&id) || self.roster.liveness(id) == Some(Liveness::Left)
+        self.detector.exited.contains(&id) || self.member_table.liveness(id) == Some(Liveness::Left)
     }
 
     pub fn resume(&mut self, pause: Duration) {
@@ -137,10 +141,11 @@ impl Process {
     }
 
     pub(super) fn send_beat(&mut self, to: MemberId, is_response: bool) {
-        let live = self.roster.live_ids().filter_map(|id| self.roster.profile(id).cloned()).collect();
+        let live =
+            self.member_table.live_ids().filter_map(|id| self.member_table.profile(id).cloned()).collect();
         let exited = self.detector.exited.iter().copied().collect();
-        let gone = self.roster.gone().map(|(id, _)| id);
-        let left = gone.filter(|id| self.roster.liveness(*id) == Some(Liveness::Left)).collect();
+        let gone = self.member_table.gone().map(|(id, _)| id);
+        let left = gone.filter(|id| self.member_table.liveness(*id) == Some(Liveness::Left)).collect();
         self.send(to, Packet::Beat { is_response, live, exited, left });
         if self.forming.exits().is_addressable(to)
             && let Some(term) = self.locks.heartbeat_piggyback(CLOCK.at(self.now.mono))

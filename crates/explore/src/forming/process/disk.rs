@@ -39,7 +39,7 @@ impl Process {
             match row {
                 Write::Vote { saved, .. } => self.locks.restore_vote((**saved).clone()),
                 Write::Member(peer) => {
-                    let name = self.roster.hasher().key_hash(peer.name.as_bytes());
+                    let name = self.member_table.hasher().key_hash(peer.name.as_bytes());
                     self.seeds.remember(peer.address, peer.id, name, &mut self.rng);
                     self.forming.restore_peer(peer, peer.address);
                 }
@@ -63,16 +63,16 @@ impl Process {
             let ids = self.forming.ids_to_save(&[1]);
             rows.extend((!ids.is_empty()).then(|| Write::Clusters(ids.to_vec())));
         }
-        if disk.peers_saved_at.replace(self.roster.changes()) != disk.peers_saved_at {
-            rows.extend(self.roster.iter().filter(|member| member.id() != id).map(peer_row));
+        if disk.peers_saved_at.replace(self.member_table.changes()) != disk.peers_saved_at {
+            rows.extend(self.member_table.iter().filter(|member| member.id() != id).map(peer_row));
         }
         let (has_votes, changes) = self.locks.unsaved_votes();
         rows.extend(self.locks.take_unsaved_votes().into_iter().map(|row| match row {
             VoteRow::Put(saved) => Write::Vote { directory: 0, saved: Box::new(saved) },
             VoteRow::Remove(id) => Write::NoVote { directory: 0, id },
         }));
-        self.forming.save(&self.roster, &mut rows);
-        self.forming.save_voter_notes(&self.roster, &self.locks, None, &mut rows);
+        self.forming.save(&self.member_table, &mut rows);
+        self.forming.save_voter_notes(&self.member_table, &self.locks, None, &mut rows);
         for row in rows {
             match row.is_removal() {
                 true => disk.rows.remove(&row.key()),

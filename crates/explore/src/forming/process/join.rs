@@ -57,13 +57,16 @@ impl Process {
     }
 
     fn contact_seeds(&mut self) {
-        self.seeds.addresses_to_find(&self.roster, usize::MAX).into_iter().for_each(|at| self.search(at));
+        self.seeds
+            .addresses_to_find(&self.member_table, usize::MAX)
+            .into_iter()
+            .for_each(|at| self.search(at));
     }
 
     pub(super) fn search(&mut self, at: SocketAddr) {
         let now = self.now.mono;
         if !self.seeds.was_tried_within(at, now, HELLO_INTERVAL)
-            && self.seeds.live_at(at, &self.roster).is_none()
+            && self.seeds.live_at(at, &self.member_table).is_none()
         {
             self.seeds.record_hello_sent(now, at);
             self.send_to(at, Packet::Hello { target: at });
@@ -74,7 +77,7 @@ impl Process {
         if self.is_joining() {
             self.contact_seeds();
             if self.is_due(self.config.join_timeout) {
-                self.end_join(self.roster.live_count() > 1);
+                self.end_join(self.member_table.live_count() > 1);
             }
             return;
         }
@@ -91,7 +94,9 @@ impl Process {
         if self.is_due(LOOKUP_INTERVAL) || self.with_view(|view| Forming::has_lost_seeds(view, &self.locks)) {
             self.outputs.push(Output::LookUpSeeds);
         }
-        if !self.join.status.is_synced && (self.roster.live_count() > 1 || !self.join.matched.is_empty()) {
+        if !self.join.status.is_synced
+            && (self.member_table.live_count() > 1 || !self.join.matched.is_empty())
+        {
             self.continue_cold_start();
         }
     }
@@ -125,7 +130,7 @@ impl Process {
     pub(super) fn handle_match(&mut self, peer: MemberId, is_peer_synced: bool) {
         let is_synced = self.join.status.is_synced;
         let settled = self.now.wall.second().minus(if is_synced { SETTLE_SECS } else { 0 });
-        self.forming.record_match(self.now, peer, settled, settled, &self.roster);
+        self.forming.record_match(self.now, peer, settled, settled, &self.member_table);
         if is_synced || self.is_joining() {
             return;
         }
@@ -159,7 +164,7 @@ impl Process {
 
     pub(super) fn handle_welcome(&mut self, sender: &Arc<Profile>, target: SocketAddr) {
         self.seeds.record_welcome(target, sender.id);
-        let is_first = self.is_joining() || self.roster.live_count() == 1;
+        let is_first = self.is_joining() || self.member_table.live_count() == 1;
         self.add_member(sender);
         if is_first {
             self.end_join(true);
@@ -168,7 +173,7 @@ impl Process {
     }
 
     pub(super) fn handle_unknown_sender(&mut self, sender: &Profile, is_synced: bool) {
-        if self.roster.is_retired(sender.id) {
+        if self.member_table.is_retired(sender.id) {
             return;
         }
         self.with_forming(|forming, cx| forming.handle_caller(cx, sender.id, is_synced));

@@ -15,7 +15,7 @@ use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::shared::config::Config;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::saved_rows::Write;
 use crate::time::{Mono, Now, Second};
 pub use absences::cold_start::ColdStart;
@@ -216,10 +216,10 @@ impl Forming {
         peer: MemberId,
         settled: Second,
         proven: Second,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) {
         self.disk_wait.record_match(now.mono, peer, settled);
-        self.missed.record_match(now, peer, proven, roster);
+        self.missed.record_match(now, peer, proven, member_table);
         self.cold_start.record_match(peer, settled, proven);
     }
 }

@@ -11,8 +11,8 @@ use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::join_status::JoinStatus;
 use crate::shared::member::{Claim, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::output::SeedCheck;
-use crate::shared::roster::Roster;
 use crate::shared::seeds::Seeds;
 use crate::shared::wire::Message;
 use crate::time::{Mono, Now};
@@ -83,7 +83,7 @@ impl LockClock {
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     pub config: &'a Config,
-    pub roster: &'a Roster,
+    pub member_table: &'a MemberTable,
     pub seeds: &'a Seeds,
     pub observed: &'a dyn Observations,
     pub join: JoinStatus,
@@ -95,16 +95,16 @@ pub struct View<'a> {
 
 impl View<'_> {
     pub(super) fn address_of(&self, id: MemberId) -> Option<SocketAddr> {
-        self.roster.profile(id).map(|profile| self.observed.route(id, profile.address))
+        self.member_table.profile(id).map(|profile| self.observed.route(id, profile.address))
     }
 
     pub(super) fn is_known(&self, id: MemberId) -> bool {
-        self.roster.liveness(id).is_some()
+        self.member_table.liveness(id).is_some()
     }
 
     /// The seed addresses that have no live member. If this member is alone, also those of its saved peers.
     pub(super) fn addresses_to_find(&self) -> Vec<SocketAddr> {
-        self.seeds.addresses_to_find(self.roster, usize::MAX)
+        self.seeds.addresses_to_find(self.member_table, usize::MAX)
     }
 }
 

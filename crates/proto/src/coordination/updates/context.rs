@@ -9,7 +9,7 @@ use hearsay_locks::types::Time;
 use crate::shared::entry::{Entry, Version};
 use crate::shared::history::Ranking;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Message;
 use crate::time::{HybridClock, Mono, Now};
 
@@ -57,14 +57,14 @@ pub trait PeerProbes {
     /// Whether a member is being probed or is a suspect.
     fn is_probed_or_suspect(&self, id: MemberId) -> bool;
     /// Probes a member and the direct link to it.
-    fn probe(&mut self, now: Mono, id: MemberId, roster: &Roster);
+    fn probe(&mut self, now: Mono, id: MemberId, member_table: &MemberTable);
 }
 
 /// The read-only engine state that decides whether an atomic update can advance to its next stage.
 #[derive(Clone, Copy)]
 pub struct UpdateView<'a> {
     pub now: Now,
-    pub roster: &'a Roster,
+    pub member_table: &'a MemberTable,
     pub store: &'a dyn UpdateStore,
     pub locks: &'a Locks,
     /// The current time on the clock of the locks.
@@ -85,7 +85,7 @@ impl UpdateView<'_> {
 /// An [`UpdateView`] plus mutable access to the store's clock and the failure detector.
 pub struct UpdateContext<'a> {
     pub now: Now,
-    pub roster: &'a Roster,
+    pub member_table: &'a MemberTable,
     pub store: &'a mut dyn UpdateStore,
     pub locks: &'a Locks,
     /// The current time on the clock of the locks.
@@ -99,7 +99,7 @@ pub struct UpdateContext<'a> {
 
 impl UpdateContext<'_> {
     pub fn view(&self) -> UpdateView<'_> {
-        let UpdateContext { now, roster, locks, lock_time, .. } = *self;
-        UpdateView { now, roster, store: self.store, locks, lock_time }
+        let UpdateContext { now, member_table, locks, lock_time, .. } = *self;
+        UpdateView { now, member_table, store: self.store, locks, lock_time }
     }
 }

@@ -172,7 +172,7 @@ impl Updates {
 
     /// Begins an atomic update of `key`. `request` is the request number of the key's lock.
     pub fn begin(&mut self, cx: &mut UpdateContext<'_>, request: u64, key: &[u8]) {
-        let key_hash = cx.roster.hasher().key_hash(key);
+        let key_hash = cx.member_table.hasher().key_hash(key);
         self.stalls.forget(request);
         self.rounds.insert(key_hash, Round::new(cx.now.mono, request, key));
         self.reserve(cx, key_hash);
@@ -181,7 +181,7 @@ impl Updates {
     /// Returns the current value for an update that has finished its read phase, and remembers which version
     /// was read.
     pub fn read(&mut self, view: UpdateView<'_>, request: u64, key: &[u8]) -> Option<Arc<[u8]>> {
-        let round = self.rounds.get_mut(&view.roster.hasher().key_hash(key));
+        let round = self.rounds.get_mut(&view.member_table.hasher().key_hash(key));
         let round =
             round.filter(|round| round.request == request && matches!(round.stage, Stage::Prepared))?;
         // Read as of the reserved timestamp if that is later than now. A TTL counts from the timestamp of the
@@ -206,7 +206,7 @@ impl Updates {
         if write.fence.is_some_and(|fence| is_lost(fence, UpdateRule::Fence)) {
             return WritePlan::Done(UpdateWritten::Fenced);
         }
-        let key_hash = cx.roster.hasher().key_hash(key);
+        let key_hash = cx.member_table.hasher().key_hash(key);
         let round = self.round(key_hash, request).filter(|_| !is_lost(request, UpdateRule::HeldWrite));
         let Some(Round { stage: Stage::Prepared, basis, reserved, .. }) = round else {
             return WritePlan::Done(UpdateWritten::LockLost);
@@ -245,7 +245,7 @@ impl Updates {
     /// Sends the entry that an update has stored to all live members, and waits for their acknowledgements.
     /// `planned` is the version in the [`WritePlan`].
     pub fn confirm_write(&mut self, cx: &UpdateContext<'_>, planned: Version, entry: Arc<Entry>) {
-        let hasher = cx.roster.hasher();
+        let hasher = cx.member_table.hasher();
         let (key_hash, id) = (hasher.key_hash(&entry.key), hasher.entry_rumor(&entry));
         if let Some(round) = self.rounds.get_mut(&key_hash) {
             round.reserved = planned;
@@ -270,7 +270,7 @@ impl Updates {
     /// Issues a timestamp for an update's write, and reserves it on the other members (`U6`). The timestamp
     /// is higher than any that this member has seen.
     fn reserve(&mut self, cx: &mut UpdateContext<'_>, key_hash: u64) {
-        let version = Version { stamp: cx.store.clock().issue(cx.now.wall), writer: cx.roster.my_id() };
+        let version = Version { stamp: cx.store.clock().issue(cx.now.wall), writer: cx.member_table.my_id() };
         self.reservations.reserve(cx.now.wall, key_hash, version);
         let Some(round) = self.rounds.get_mut(&key_hash) else { return };
         round.reserved = version;
@@ -298,7 +298,7 @@ impl Updates {
             let held = cx.store.version_of(&round.key);
             Message::Reserve { key_hash, stamp: round.reserved.stamp, held }
         };
-        let offer = |entry| self.entry_or_announcement(entry, cx.roster.hasher());
+        let offer = |entry| self.entry_or_announcement(entry, cx.member_table.hasher());
         let messages = match &round.stage {
             _ if !is_first && cx.queued_messages >= CONGESTED_QUEUE_LEN => Vec::new(),
             Stage::Prepared => Vec::new(),
@@ -437,7 +437,7 @@ impl Updates {
             && !self.experiment_disables(UpdateRule::Read)
             && let Some(entry) = cx.store.entry_at(key_hash)
         {
-            self.send(from, self.entry_or_announcement(&entry, cx.roster.hasher()));
+            self.send(from, self.entry_or_announcement(&entry, cx.member_table.hasher()));
         }
         // The peer may not know yet that its version is demoted (`S14`), and would continue from it. It repeats
         // the request once it has this member's entry.

@@ -72,14 +72,15 @@ impl Updates {
     /// of the key than the one it holds.
     pub(super) fn lacks_known_version(&self, view: UpdateView<'_>, round: &Round) -> bool {
         matches!(round.stage, Stage::Reserving)
-            && self.rejected_version(view, view.roster.hasher().key_hash(&round.key)).is_some()
+            && self.rejected_version(view, view.member_table.hasher().key_hash(&round.key)).is_some()
     }
 
     /// Handles an entry of `writer` that the store has rejected, because the store is full or the entry is
     /// too large.
     pub fn handle_rejected(&mut self, view: UpdateView<'_>, entry: &Entry, writer: MemberId) {
-        let UpdateView { now, roster, store, .. } = view;
-        let (me, key_hash, version) = (roster.my_id(), roster.hasher().key_hash(&entry.key), entry.version);
+        let UpdateView { now, member_table, store, .. } = view;
+        let (me, key_hash, version) =
+            (member_table.my_id(), member_table.hasher().key_hash(&entry.key), entry.version);
         let is_reserved =
             self.reservations.of(key_hash).is_some_and(|reserved| reserved.stamp >= version.stamp);
         if !is_reserved && self.rejected_version(view, key_hash).is_none() {
@@ -98,7 +99,7 @@ impl Updates {
         {
             round.full_members.insert(me);
         }
-        if is_reserved && (is_remembered || is_noop_delete) && writer != me && roster.is_live(writer) {
+        if is_reserved && (is_remembered || is_noop_delete) && writer != me && member_table.is_live(writer) {
             self.send(writer, Message::NoRoom { key_hash, version });
         }
     }

@@ -78,7 +78,7 @@ impl Updates {
     /// Whether the member `id` has answered the current stage of an update. `held` is the local version of
     /// the key. A member that has reported a newer version counts only once that version has arrived here.
     fn has_answered(&self, view: UpdateView<'_>, round: &Round, held: Option<Version>, id: MemberId) -> bool {
-        if id == view.roster.my_id() {
+        if id == view.member_table.my_id() {
             return true;
         }
         match round.stage {
@@ -93,7 +93,7 @@ impl Updates {
     /// The live members whose answers an update still needs in its current stage.
     pub(super) fn unanswered_members(&self, view: UpdateView<'_>, round: &Round) -> Vec<MemberId> {
         let held = view.store.version_of(&round.key);
-        view.roster.live_ids().filter(|id| !self.has_answered(view, round, held, *id)).collect()
+        view.member_table.live_ids().filter(|id| !self.has_answered(view, round, held, *id)).collect()
     }
 
     /// Whether the members that have answered an update include a quorum of the lock voters (`L2`). Answers

@@ -164,7 +164,7 @@ impl Updates {
     /// Revokes the new lock if that update no longer exists.
     pub fn resume(&mut self, cx: &mut UpdateContext<'_>, before: u64, request: u64, key: &[u8]) {
         self.stalls.forget(request);
-        let key_hash = cx.roster.hasher().key_hash(key);
+        let key_hash = cx.member_table.hasher().key_hash(key);
         let round = self.rounds.get_mut(&key_hash);
         let Some(round) = round.filter(|round| round.request == before && round.is_suspended) else {
             return self.revoke_lock(request);
@@ -176,15 +176,15 @@ impl Updates {
 
     /// What the update under the lock `request` is waiting for; `None` if there is no such update.
     pub fn status(&self, view: UpdateView<'_>, request: u64, key: &[u8]) -> Option<UpdateStatus> {
-        let round = self.round(view.roster.hasher().key_hash(key), request)?;
+        let round = self.round(view.member_table.hasher().key_hash(key), request)?;
         let (obstacle, ids) = self.obstacle_of(view, round).unzip();
-        let profiles = ids.into_iter().flatten().filter_map(|id| view.roster.profile(id));
+        let profiles = ids.into_iter().flatten().filter_map(|id| view.member_table.profile(id));
         let members = profiles.map(|profile| profile.name.clone()).collect();
         Some(UpdateStatus { is_suspended: round.is_suspended, obstacle, members })
     }
 
     fn obstacle_of(&self, view: UpdateView<'_>, round: &Round) -> Option<(UpdateObstacle, Vec<MemberId>)> {
-        let me = view.roster.my_id();
+        let me = view.member_table.my_id();
         let unanswered = self.unanswered_members(view, round);
         let silent: Vec<MemberId> =
             unanswered.iter().copied().filter(|id| !round.full_members.contains(id)).collect();
@@ -267,7 +267,7 @@ impl Updates {
         }
         // Waiting for a suspect is not a stall. Any other update would have to wait too, until the suspect
         // responds or is declared dead.
-        if members.iter().any(|id| !cx.roster.is_alive(*id)) {
+        if members.iter().any(|id| !cx.member_table.is_alive(*id)) {
             progress.record(now);
         }
         let is_due = now >= progress.at + timeout;
@@ -275,9 +275,9 @@ impl Updates {
             self.missing_values.record(now, key_hash, cx.store.version_at(key_hash));
         }
         if is_due && !std::mem::replace(&mut progress.has_probed, true) {
-            let me = cx.roster.my_id();
+            let me = cx.member_table.my_id();
             for id in members.iter().filter(|id| **id != me).take(PROBED_MEMBERS_MAX) {
-                cx.peers.probe(now, *id, cx.roster);
+                cx.peers.probe(now, *id, cx.member_table);
             }
         }
         if let Some(round) = self.rounds.get_mut(&key_hash) {

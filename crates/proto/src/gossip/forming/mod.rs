@@ -14,15 +14,15 @@ use crate::membership::join::Join;
 use crate::shared::address::{ObservedAddresses, OwnAddress};
 use crate::shared::budget::Class;
 use crate::shared::member::MemberId;
+use crate::shared::member_table::MemberTable;
 use crate::shared::moment::Moment;
 use crate::shared::output::{Event, Output, SeedCheck};
-use crate::shared::roster::Roster;
 use crate::shared::wire::{self, Framing, HEADER_OBJECTS, Message};
 use crate::time::{Mono, Now};
 pub use queries::BootstrapProblem;
 
 struct Observed<'a> {
-    roster: &'a Roster,
+    member_table: &'a MemberTable,
     detector: &'a Detector,
     phi_threshold: f64,
     join: &'a Join,
@@ -51,11 +51,11 @@ impl Observations for Observed<'_> {
     }
 
     fn is_heard(&self, now: Now, id: MemberId) -> bool {
-        self.detector.phi(now, id, self.roster).is_some_and(|phi| phi < self.phi_threshold)
+        self.detector.phi(now, id, self.member_table).is_some_and(|phi| phi < self.phi_threshold)
     }
 
     fn is_silent(&self, now: Now, id: MemberId) -> bool {
-        self.detector.has_other_witness(id, self.roster.my_id()).is_some()
+        self.detector.has_other_witness(id, self.member_table.my_id()).is_some()
             || self.detector.isolated_for(now).is_some()
     }
 
@@ -73,10 +73,10 @@ macro_rules! view {
     ($gossip:ident) => {
         View {
             config: &$gossip.config,
-            roster: &$gossip.roster,
+            member_table: &$gossip.member_table,
             seeds: $gossip.join.seeds(),
             observed: &Observed {
-                roster: &$gossip.roster,
+                member_table: &$gossip.member_table,
                 detector: &$gossip.detector,
                 phi_threshold: $gossip.config.detector.threshold,
                 join: &$gossip.join,
@@ -123,8 +123,8 @@ impl Gossip {
                 self.post(to, message, Class::Entries)
             }
             Action::Send { to, message } => self.post(to, message, Class::Detector),
-            Action::Call(to) => self.join.call_seed(now.mono, to, &self.roster),
-            Action::Search(at) => self.join.send_hello_if_unseen(now, at, &self.roster),
+            Action::Call(to) => self.join.call_seed(now.mono, to, &self.member_table),
+            Action::Search(at) => self.join.send_hello_if_unseen(now, at, &self.member_table),
             Action::LookUpSeeds => self.emit(Event::SeedLookupDue),
             // Behind NAT, the advertised address may refuse traffic although the peer runs.
             Action::CheckPorts(check) if self.observed_addresses.address_for(check.at) != check.at => {}
@@ -135,7 +135,7 @@ impl Gossip {
             Action::Merge(claim) => self.merge_status(now, &claim),
             Action::GiveUp(claims) => {
                 claims.iter().for_each(|claim| self.merge_status(now, claim));
-                self.join.give_up_seeds(&self.roster);
+                self.join.give_up_seeds(&self.member_table);
                 self.with_forming(now, Forming::give_up_missing);
             }
         }
@@ -183,10 +183,10 @@ impl Gossip {
     pub fn take_new_flows(&mut self, now: Now) -> Vec<(SocketAddr, Vec<u8>)> {
         let addresses = self.with_forming(now, Forming::take_new_flows);
         let datagram = |to| {
-            let hello = self.join.hello_for_new_flow(now.mono, to, &self.roster);
+            let hello = self.join.hello_for_new_flow(now.mono, to, &self.member_table);
             let mut plain = Vec::new();
             wire::begin(&self.header(), &mut plain);
-            for message in [hello, self.join.cluster_for_hello(to, &self.roster)] {
+            for message in [hello, self.join.cluster_for_hello(to, &self.member_table)] {
                 wire::encode_message(&message, &mut plain, Framing::Datagram);
             }
             (to, plain)

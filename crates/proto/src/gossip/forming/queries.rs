@@ -114,7 +114,7 @@ impl Gossip {
 
     /// Whether this member's own updates wait for a peer that can vouch for the missed ones.
     pub(in crate::gossip) fn needs_voucher(&self) -> bool {
-        self.is_stale() && self.forming.missed_updates().needs_voucher(&self.roster)
+        self.is_stale() && self.forming.missed_updates().needs_voucher(&self.member_table)
     }
 
     /// See [`Forming::gap_report`].
@@ -133,8 +133,8 @@ impl Gossip {
     pub fn awaited_voters(&self, now: Now) -> Option<(Vec<Arc<str>>, Duration)> {
         let cold_start = self.forming.cold_start();
         let directories = cold_start
-            .blocked_for(now.mono, &self.roster)
-            .map(|waited| (cold_start.missing(&self.roster), waited));
+            .blocked_for(now.mono, &self.member_table)
+            .map(|waited| (cold_start.missing(&self.member_table), waited));
         let processes = self.forming.missed_updates().awaited().map(|(ids, since)| {
             (ids.iter().filter_map(|id| self.name_of(*id)).collect(), now.mono.since(since))
         });

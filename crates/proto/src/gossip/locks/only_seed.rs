@@ -23,9 +23,10 @@ impl Gossip {
     /// Whether this member is its only seed, has no directory, expects no other member, and a voter runs on another
     /// machine.
     fn could_bootstrap_alone(&self) -> bool {
-        let ip = self.roster.me().address().ip();
+        let ip = self.member_table.me().address().ip();
         let is_remote = |id: &MemberId| {
-            self.roster.is_live(*id) && self.roster.profile(*id).is_some_and(|voter| voter.address.ip() != ip)
+            self.member_table.is_live(*id)
+                && self.member_table.profile(*id).is_some_and(|voter| voter.address.ip() != ip)
         };
         let has_no_other_seed = || {
             let census = self.seed_census();

@@ -101,7 +101,7 @@ impl Gossip {
 
     /// Whether the member table has another process than `id` under its name.
     pub(super) fn has_namesake(&self, id: MemberId, name: &str) -> bool {
-        self.roster.by_name(name).is_some_and(|member| member.id() != id)
+        self.member_table.by_name(name).is_some_and(|member| member.id() != id)
     }
 
     /// Why this member has no group of voters yet.
@@ -111,7 +111,7 @@ impl Gossip {
             return text;
         }
         let mut text = self.describe_bootstrap_wait();
-        let dead = Vec::from_iter(self.roster.dead_ids().filter_map(|id| self.name_of(id)));
+        let dead = Vec::from_iter(self.member_table.dead_ids().filter_map(|id| self.name_of(id)));
         if !dead.is_empty() {
             text += &format!("; dead: {}", dead.join(", "));
         }
@@ -187,7 +187,7 @@ impl Gossip {
     /// Lists seeds that are not members, each with what is known about its process.
     fn list_seeds(&self, seeds: &[String]) -> String {
         let label = |seed: &String| {
-            let name = || Some(self.roster.name_at(seed.parse().ok()?)?.to_string());
+            let name = || Some(self.member_table.name_at(seed.parse().ok()?)?.to_string());
             let detail = self.describe_foreign_seed(seed).map(str::to_owned).or_else(name);
             detail.map_or_else(|| seed.clone(), |detail| format!("{seed} ({detail})"))
         };
@@ -216,7 +216,8 @@ impl Gossip {
 
     /// What the first lock waits for, once this member has met enough seeds.
     fn describe_bootstrap_wait(&self) -> String {
-        let mut sources = self.join.dead_sources(&self.roster).filter(|id| !self.has_exit_evidence(*id));
+        let mut sources =
+            self.join.dead_sources(&self.member_table).filter(|id| !self.has_exit_evidence(*id));
         if !self.locking.locks.has_bootstrap_majority() {
             "a majority of the members must answer before the first lock".to_owned()
         } else if let Some(name) = sources.find_map(|id| self.name_of(id)).filter(|_| !self.join.is_ready()) {
@@ -256,7 +257,7 @@ impl Gossip {
         let voters = self.locks_state().map_or(Vec::new(), |state| state.voters);
         let threshold = self.config.detector.threshold;
         let is_silent =
-            |id: MemberId| self.detector.phi(now, id, &self.roster).is_some_and(|phi| phi >= threshold);
+            |id: MemberId| self.detector.phi(now, id, &self.member_table).is_some_and(|phi| phi >= threshold);
         let silent = voters.iter().filter(|v| is_silent(v.id)).filter_map(|v| self.name_of(v.id));
         let silent: Vec<Arc<str>> = silent.collect();
         if silent.is_empty() {
@@ -297,8 +298,9 @@ impl Gossip {
             return Vec::new();
         }
         let Some(term) = self.locks_term() else { return Vec::new() };
-        let live = term.voters.iter().filter(|id| self.roster.is_live(**id));
-        let diskless = live.filter_map(|id| self.roster.profile(*id)).filter(|voter| !voter.has_storage());
+        let live = term.voters.iter().filter(|id| self.member_table.is_live(**id));
+        let diskless =
+            live.filter_map(|id| self.member_table.profile(*id)).filter(|voter| !voter.has_storage());
         let mut names = Vec::from_iter(diskless.map(|voter| voter.name.clone()));
         names.sort();
         names

@@ -26,7 +26,7 @@ pub(super) struct ProfileScan {
 
 impl Gossip {
     pub(in crate::gossip) fn report_long_leases(&mut self, id: MemberId) {
-        if self.roster.profile(id).is_some_and(|profile| profile.revision & HAS_LONG_LEASES != 0) {
+        if self.member_table.profile(id).is_some_and(|profile| profile.revision & HAS_LONG_LEASES != 0) {
             self.locking.locks.record_long_leases(id);
         }
     }
@@ -34,7 +34,7 @@ impl Gossip {
     /// `None` if each live peer that may vote has the same leases as this member. Call it every few seconds.
     pub fn profile_mismatch(&mut self, now: Now) -> Option<ProfileMismatch> {
         if now.mono >= self.locking.profile_scan.next_at {
-            let next_at = now.mono + scan_interval(&self.roster);
+            let next_at = now.mono + scan_interval(&self.member_table);
             self.locking.profile_scan = ProfileScan { mismatch: self.find_profile_mismatch(), next_at };
         }
         self.locking.profile_scan.mismatch.clone()
@@ -43,7 +43,8 @@ impl Gossip {
     fn find_profile_mismatch(&self) -> Option<ProfileMismatch> {
         let is_wan = self.config.locks.has_long_leases;
         // A member that declines to vote, such as that of `hearsay lock`, shortens only its own leases.
-        let may_vote = self.roster.live_profiles().filter(|profile| profile.revision & DECLINES_TO_VOTE == 0);
+        let may_vote =
+            self.member_table.live_profiles().filter(|profile| profile.revision & DECLINES_TO_VOTE == 0);
         let peers = may_vote.filter(|profile| (profile.revision & HAS_LONG_LEASES != 0) != is_wan);
         let names: Vec<&Arc<str>> = peers.map(|profile| &profile.name).collect();
         Some(ProfileMismatch { member: Arc::clone(names.iter().min()?), peers: names.len(), is_wan })

@@ -90,7 +90,7 @@ impl Gossip {
         self.locking.split_brain.notice =
             (left > 1).then(|| (now.mono + NOTICE_INTERVAL, left - 1, confirmed));
         let is_voter = |id: &MemberId| self.locks_term().is_some_and(|term| term.voters.contains(id));
-        let others = self.roster.live_ids().filter(|id| *id != self.roster.my_id());
+        let others = self.member_table.live_ids().filter(|id| *id != self.member_table.my_id());
         for to in others.filter(|id| confirmed || is_voter(id)).collect::<Vec<_>>() {
             self.post(to, Message::GroupsMerged { confirmed }, Class::Members);
         }

@@ -20,9 +20,9 @@ impl Gossip {
         let state = self.locks_state().filter(|_| self.describe_recent_pause(now).is_none())?;
         let is_isolated = self.detector.isolated_for(now).is_some();
         let is_overdue =
-            |id| self.detector.phi(now, id, &self.roster) >= Some(self.config.detector.threshold);
+            |id| self.detector.phi(now, id, &self.member_table) >= Some(self.config.detector.threshold);
         let silent: Vec<_> = (state.voters.iter())
-            .filter(|voter| voter.id != self.roster.my_id())
+            .filter(|voter| voter.id != self.member_table.my_id())
             .filter(|voter| is_isolated || voter.presence != Presence::Alive || is_overdue(voter.id))
             .map(|voter| voter.id)
             .collect();

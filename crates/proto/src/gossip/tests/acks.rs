@@ -206,7 +206,7 @@ fn early_poll_is_confirmed_when_a_newer_version_arrives() {
         let version = Version { stamp, writer: net.id(0) };
         Entry { key: b"k"[..].into(), value: b"1"[..].into(), version, tombstone: false, ttl_ms: None }
     });
-    let hash = net.hosts[0].gossip.roster.hasher().entry(&polled);
+    let hash = net.hosts[0].gossip.member_table.hasher().entry(&polled);
     let key = PolledKey { key_hash: hash.key_hash, version: polled.version, tag: hash.tag };
     let seen = |net: &World| net.hosts[1].gossip.metrics(net.now_of(1)).messages.sent[20];
     net.inject(1, net.id(0), address(0), &[Message::PollKeys(vec![key])]);
@@ -227,8 +227,8 @@ fn late_acknowledgement_of_a_member_that_has_left_does_not_count() {
     let waiter = net.command(0, |g, now| {
         g.set(now, b"k", b"1"[..].into(), None).unwrap();
         let waiter = g.spread(now, b"k", None, 1, ms(500)).unwrap();
-        let entry = g.store.entry_at(g.roster.hasher().key_hash(b"k")).unwrap();
-        let id = g.roster.hasher().entry_rumor(&entry);
+        let entry = g.store.entry_at(g.member_table.hasher().key_hash(b"k")).unwrap();
+        let id = g.member_table.hasher().entry_rumor(&entry);
         g.handle_seen(now, gone, &[id]);
         waiter
     });
@@ -319,7 +319,7 @@ fn a_leaving_peer_declines_a_handover_right_after_a_change_of_tags() {
     net.run(Duration::from_millis(50));
     net.command(2, |g, now| {
         // Gossip has not delivered the new record yet.
-        g.roster.update_me(now.mono, |me| std::sync::Arc::make_mut(&mut me.profile).revision += 1);
+        g.member_table.update_me(now.mono, |me| std::sync::Arc::make_mut(&mut me.profile).revision += 1);
         g.leave(now, secs(2));
     });
     net.run(secs(3));
@@ -364,9 +364,9 @@ fn a_leaving_member_makes_one_offer_per_timeout_to_a_peer_whose_gap_keeps_growin
     let peer = world.id(1);
     let offers = world.command(0, |g, now| {
         g.handover.record_sender(peer, true);
-        g.handover.begin(now.mono, Duration::from_secs(2), &g.roster);
+        g.handover.begin(now.mono, Duration::from_secs(2), &g.member_table);
         let offers_at = |g: &mut Gossip, at| {
-            g.handover.take_catch_up_offers(at, wait, &GapReport::default(), &[], &g.roster).len()
+            g.handover.take_catch_up_offers(at, wait, &GapReport::default(), &[], &g.member_table).len()
         };
         let mut offers = vec![offers_at(g, now.mono)];
         for gap in 1..=3 {

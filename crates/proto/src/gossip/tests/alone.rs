@@ -77,7 +77,7 @@ fn an_isolated_member_tells_no_peer_of_its_local_deaths() {
     world.cut.clear();
     world.run(secs(10));
     assert!(world.hosts.iter().all(|host| host.gossip.live_count() == 3));
-    assert!(world.hosts[1..].iter().all(|host| host.gossip.roster.me().incarnation == Incarnation(0)));
+    assert!(world.hosts[1..].iter().all(|host| host.gossip.member_table.me().incarnation == Incarnation(0)));
 }
 
 /// Three members that support locks. The first holds one, and `voters` of them may vote.
@@ -111,7 +111,7 @@ fn a_member_that_is_a_quorum_by_itself_tells_its_peers_of_their_deaths() {
     assert_eq!(world.hosts[0].gossip.live_count(), 1);
     world.cut.clear();
     for host in [1, 2] {
-        world.run_until(secs(15), |w| w.hosts[host].gossip.roster.me().incarnation > Incarnation(0));
+        world.run_until(secs(15), |w| w.hosts[host].gossip.member_table.me().incarnation > Incarnation(0));
     }
 }
 
@@ -152,5 +152,5 @@ fn an_earlier_isolation_does_not_delay_a_presumed_exit() {
     world.run(secs(30));
     let (gossip, lost) = (&world.hosts[0].gossip, world.id(2));
     assert!(gossip.locking.locks.has_exited(lost));
-    assert_eq!(gossip.roster.presumable_from(lost), gossip.roster.gone_since(lost));
+    assert_eq!(gossip.member_table.presumable_from(lost), gossip.member_table.gone_since(lost));
 }

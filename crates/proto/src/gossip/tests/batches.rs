@@ -1,7 +1,7 @@
 //! Tests that batches (`T15`-`T18`) follow the same rules as entries in datagrams.
 
 use super::*;
-use crate::shared::roster::ring_position;
+use crate::shared::member_table::ring_position;
 use crate::shared::wire::Span;
 
 const HOUR_MS: u64 = 3_600_000;

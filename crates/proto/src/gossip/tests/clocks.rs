@@ -208,7 +208,8 @@ fn fast_clock_of_one_member_does_not_fail_the_overwritten_writes_of_the_others()
     let hash = hasher.version(hasher.key_hash(b"k"), b"k", version);
     let asked = PolledKey { key_hash: hash.key_hash, version, tag: hash.rumor().tag };
     let target = Target { key: value("unknown"), asked, lock: None };
-    let waiter = world.command(0, |g, now| g.acks.wait(now, target, 2, secs(2), secs(5), &g.roster).unwrap());
+    let waiter =
+        world.command(0, |g, now| g.acks.wait(now, target, 2, secs(2), secs(5), &g.member_table).unwrap());
     for host in [1, 2] {
         world.inject(host, world.id(0), address(0), &[Message::PollKeys(vec![asked])]);
     }

@@ -233,7 +233,10 @@ fn a_survivor_finds_a_rebooted_seed_whether_it_lists_it_as_live_or_dead() {
         assert_eq!(world.hosts[2].gossip.live_count(), if patience > down { 3 } else { 1 });
         world.boot(&[0], &[0]);
         world.run(secs(1) / 2);
-        assert!(world.hosts[0].gossip.roster.is_live(world.id(2)), "after {down} s, patience {patience} s");
+        assert!(
+            world.hosts[0].gossip.member_table.is_live(world.id(2)),
+            "after {down} s, patience {patience} s"
+        );
     }
 }
 

@@ -13,12 +13,12 @@ fn id(n: usize) -> MemberId {
 
 /// Lets the first host learn of a member that does not run.
 fn announce(world: &mut World, n: usize) {
-    let me = world.hosts[0].gossip.roster.me();
+    let me = world.hosts[0].gossip.member_table.me();
     let profile =
         Profile { name: format!("m{n}").into(), id: id(n), address: address(n), ..(*me.profile).clone() };
     let record = Record::Member(Member { profile: Arc::new(profile), ..me });
     world.inject(0, world.id(1), address(1), &[Message::Record { hop: HOP_COLD, record }]);
-    assert!(world.hosts[0].gossip.roster.is_live(id(n)));
+    assert!(world.hosts[0].gossip.member_table.is_live(id(n)));
 }
 
 /// Two lock voters, of which the first knows [`MEMBERS`] members.
@@ -40,11 +40,12 @@ fn large_cluster() -> World {
 fn a_join_reads_few_members() {
     let mut world = large_cluster();
     let join = rows_read::by(|| announce(&mut world, MEMBERS));
-    let Gossip { roster, detector, forming, .. } = &mut world.hosts[0].gossip;
-    let contest =
-        rows_read::by(|| assert_eq!(forming.exits().instances_sharing_address(address(MEMBERS), roster), []));
-    let connections = rows_read::by(|| assert_ne!(detector.connection_partners(roster, &[]), []));
-    let anti_entropy = rows_read::by(|| _ = MemberIndex::default().view(roster));
+    let Gossip { member_table, detector, forming, .. } = &mut world.hosts[0].gossip;
+    let contest = rows_read::by(|| {
+        assert_eq!(forming.exits().instances_sharing_address(address(MEMBERS), member_table), [])
+    });
+    let connections = rows_read::by(|| assert_ne!(detector.connection_partners(member_table, &[]), []));
+    let anti_entropy = rows_read::by(|| _ = MemberIndex::default().view(member_table));
     assert_eq!((contest, anti_entropy), (2, 0));
     assert!(join < MEMBERS / 10 && connections < MEMBERS / 10, "{join} and {connections}");
 }
@@ -57,7 +58,7 @@ fn health_checks_scan_the_members_only_every_five_seconds_while_members_die() {
     let (mut signals, mut risks, mut lost) = (Vec::new(), Vec::new(), 0);
     for second in 0..=10 {
         let now = Now { mono: start.mono + secs(second), ..start };
-        gossip.roster.set_liveness(now.mono, MemberId(10 + second), Liveness::Dead);
+        gossip.member_table.set_liveness(now.mono, MemberId(10 + second), Liveness::Dead);
         let scan = |rows| (rows > MEMBERS / 10).then_some(second);
         signals.extend(scan(rows_read::by(|| lost = gossip.health_signals(now).lost.len())));
         risks.extend(scan(rows_read::by(|| _ = gossip.quorum_risk(now))));

@@ -51,10 +51,10 @@ fn a_member_that_had_left_before_it_was_known_was_never_synchronized() {
     let mut net = World::new();
     net.add("a", 0);
     let (now, gossip) = (net.now_of(0), &mut net.hosts[0].gossip);
-    let mut left = gossip.roster.me();
+    let mut left = gossip.member_table.me();
     let profile = Arc::make_mut(&mut left.profile);
     (profile.id, profile.name, left.liveness) = (MemberId(7), "left".into(), Liveness::Left);
-    gossip.roster.merge(now, &left);
+    gossip.member_table.merge(now, &left);
     gossip.handle_liveness_change(now, left.id(), None);
-    assert_eq!(gossip.staleness.last_synced(now, left.id(), &gossip.roster), None);
+    assert_eq!(gossip.staleness.last_synced(now, left.id(), &gossip.member_table), None);
 }

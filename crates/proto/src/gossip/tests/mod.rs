@@ -300,7 +300,7 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
     assert_eq!(world.hosts[1].gossip.me().unwrap().incarnation, Incarnation(1));
     assert_eq!(world.hosts[1].gossip.metrics(world.now_of(1)).detector.refuted_self, 1);
     for host in &world.hosts[..3] {
-        assert_eq!(host.gossip.roster.status(b), Some((Incarnation(1), Liveness::Alive)));
+        assert_eq!(host.gossip.member_table.status(b), Some((Incarnation(1), Liveness::Alive)));
     }
     // An outdated claim changes nothing. A claim whose incarnation is far too high is rejected and counted.
     world.forget_events();
@@ -582,7 +582,7 @@ fn own_ephemeral_values_are_restored_after_a_new_id_as_soon_as_they_fit() {
         }
         g.queue_ephemerals_for_rewrite();
         g.store = Store::new(&g.config, g.hasher().clone());
-        g.store.set_own_id(g.roster.my_id());
+        g.store.set_own_id(g.member_table.my_id());
         g.set(now, b"other", value(&"x".repeat(1_004)), None).unwrap();
         assert_eq!(g.delete(now, b"deleted").unwrap(), None);
     });
@@ -755,7 +755,7 @@ fn a_last_row_counts_only_for_its_complete_receiver_and_for_no_value_that_expire
                 tombstone: false,
                 ttl_ms: Some(2 * DAY_MS),
             };
-            let member = if flaw == "other process" { MemberId(8) } else { g.roster.my_id() };
+            let member = if flaw == "other process" { MemberId(8) } else { g.member_table.my_id() };
             let expired = Wall(now.wall.0 + u64::from(flaw == "early expiry") * DAY_MS).second();
             if flaw == "rejected entries" {
                 g.health.capacity.record_missing_entry(now);

@@ -58,7 +58,7 @@ fn restore_counts_entries_that_do_not_fit_as_rejected() {
             world.command(0, |g, now| g.set(now, &key(n), b"v".as_slice().into(), None)).unwrap();
             let gossip = &world.hosts[0].gossip;
             let entry = gossip.get(world.now_of(0), &key(n)).unwrap();
-            Write::Entry { key_hash: gossip.roster.hasher().key_hash(&key(n)), entry }
+            Write::Entry { key_hash: gossip.member_table.hasher().key_hash(&key(n)), entry }
         })
         .collect();
     let b = world.add_with(small, "b", Tags::new(), 0);

@@ -174,7 +174,7 @@ fn restarted_seeds_meet_a_running_member_before_their_first_claim() {
         world.command(0, |g, now| g.is_ready() && g.may_claim(now))
     });
     assert!(may_claim);
-    assert!(world.hosts[0].gossip.roster.is_live(world.id(SURVIVOR)));
+    assert!(world.hosts[0].gossip.member_table.is_live(world.id(SURVIVOR)));
 }
 
 /// Starts three workers that share the port of the first and reach no other seed. Then restarts one of them

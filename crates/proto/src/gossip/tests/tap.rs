@@ -21,7 +21,7 @@ fn a_summary_has_the_key_and_the_id_that_announcements_use() {
     world.command(0, |g, now| g.set(now, b"key", value("secret"), None)).unwrap();
     let gossip = &world.hosts[0].gossip;
     let (entry, (id, _)) = (gossip.get(world.now_of(0), b"key").unwrap(), gossip.rumor_of(b"key").unwrap());
-    assert_eq!(id, gossip.roster.hasher().entry_rumor(&entry));
+    assert_eq!(id, gossip.member_table.hasher().entry_rumor(&entry));
     let announcement = Message::IHave { repair: false, large: false, ids: vec![id] };
     let messages = vec![
         MessageSummary { kind: "record", detail: MessageDetail::Entries(vec![(b"key".to_vec(), id)]) },

@@ -14,7 +14,7 @@ use hearsay_base::Backoff;
 
 use crate::rng::Rng;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{LoopStatus, Message};
 use crate::time::{Mono, millis};
 
@@ -202,7 +202,7 @@ impl BlockedLoops {
         expiries.fold(self.send_at, Mono::min)
     }
 
-    pub fn handle_timeout(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub fn handle_timeout(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         let held = self.reports.len();
         self.reports.retain(|_, held| now < held.report.received_at + REPORT_TTL);
         self.has_changed |= self.reports.len() < held;
@@ -210,9 +210,9 @@ impl BlockedLoops {
             return;
         }
         if self.queue.is_empty() {
-            self.fill_queue(now, roster, rng);
+            self.fill_queue(now, member_table, rng);
         }
-        self.send_burst(now, roster);
+        self.send_burst(now, member_table);
         self.send_at = if !self.queue.is_empty() {
             now + BURST_INTERVAL
         } else if self.unacknowledged.is_empty() {
@@ -223,11 +223,11 @@ impl BlockedLoops {
         };
     }
 
-    fn fill_queue(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    fn fill_queue(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         if now >= self.repeat_at {
             self.repeat_at = now + REPEAT_INTERVAL;
-            let peers = roster.live_profiles();
-            self.queue = peers.map(|peer| peer.id).filter(|&peer| peer != roster.my_id()).collect();
+            let peers = member_table.live_profiles();
+            self.queue = peers.map(|peer| peer.id).filter(|&peer| peer != member_table.my_id()).collect();
             // Members that are blocked together must not all begin with the same peers.
             let first = rng.below(self.queue.len().max(1));
             self.queue.rotate_left(first);
@@ -240,14 +240,14 @@ impl BlockedLoops {
         }
     }
 
-    fn send_burst(&mut self, now: Mono, roster: &Roster) {
+    fn send_burst(&mut self, now: Mono, member_table: &MemberTable) {
         let mut sent = 0;
         while sent < BURST_PEERS
             && let Some(peer) = self.queue.pop()
         {
             let is_new = !self.notified.contains(&peer);
             let is_crowded = self.reports.len() >= CROWD_SIZE && self.notified.len() >= BURST_PEERS;
-            if !roster.is_live(peer) || (is_new && (is_crowded || !is_blocked(self.phase))) {
+            if !member_table.is_live(peer) || (is_new && (is_crowded || !is_blocked(self.phase))) {
                 continue;
             }
             self.send(now, peer, is_new || self.unacknowledged.contains(&peer));

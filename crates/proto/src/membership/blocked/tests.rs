@@ -26,12 +26,12 @@ fn member(index: usize) -> Member {
     Member { profile: Arc::new(profile), incarnation: Incarnation(0), liveness: Liveness::Alive }
 }
 
-/// Members that share one roster, and whose datagrams take 1 ms.
+/// Members that share one member table, and whose datagrams take 1 ms.
 struct Cluster {
     now: Mono,
     members: Vec<BlockedLoops>,
     deadlines: Vec<Mono>,
-    roster: Roster,
+    member_table: MemberTable,
     network: Network<(usize, usize, LoopStatus)>,
     rng: Rng,
     loss: f64,
@@ -40,12 +40,13 @@ struct Cluster {
 
 impl Cluster {
     fn new(count: usize) -> Cluster {
-        let roster = Roster::new(RecordHasher::new("test"), member(9_999), 7, 16_384, ms(86_400_000));
+        let member_table =
+            MemberTable::new(RecordHasher::new("test"), member(9_999), 7, 16_384, ms(86_400_000));
         let mut cluster = Cluster {
             now: Mono(0) + ms(10_000),
             members: Vec::new(),
             deadlines: Vec::new(),
-            roster,
+            member_table,
             network: Network::default(),
             rng: Rng::from_number(1),
             loss: 0.0,
@@ -57,7 +58,7 @@ impl Cluster {
 
     fn join(&mut self) {
         let now = crate::time::Now { mono: self.now, wall: crate::time::Wall(1_700_000_000_000) };
-        self.roster.merge(now, &member(self.members.len()));
+        self.member_table.merge(now, &member(self.members.len()));
         self.members.push(BlockedLoops::new());
         self.deadlines.push(Mono::FAR);
     }
@@ -76,7 +77,7 @@ impl Cluster {
         self.deadlines[from] = self.members[from].deadline();
         for (to, message) in self.members[from].take_outgoing() {
             let Message::EventLoop(status) = message else { panic!("{message:?}") };
-            // The shared roster lists the sender too.
+            // The shared member table lists the sender too.
             if to == id(from) {
                 self.members[from].forget(to);
                 continue;
@@ -104,7 +105,7 @@ impl Cluster {
                 Some(Step::Timeout) => {
                     for index in 0..self.members.len() {
                         if self.deadlines[index] <= self.now {
-                            self.members[index].handle_timeout(self.now, &self.roster, &mut self.rng);
+                            self.members[index].handle_timeout(self.now, &self.member_table, &mut self.rng);
                             self.flush(index);
                         }
                     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Detector, edges};
 use crate::rng::Rng;
 use crate::shared::member::{Liveness, MemberId};
-use crate::shared::roster::{Roster, mix_u64};
+use crate::shared::member_table::{MemberTable, mix_u64};
 use crate::time::Now;
 
 /// When only one member has seen a suspect's process exit, about this many others check the suspect's ports
@@ -102,36 +102,40 @@ impl Detector {
     /// [`SPARE_CONNECTIONS`] random peers. `voters` lists the lock voters if this member is one of them.
     /// Voters are always fully connected to each other. A newcomer may exit before it opens its own connections
     /// (`D21`), so all members of a small cluster connect to it, and at least one of a larger cluster.
-    pub fn connection_partners(&mut self, roster: &Roster, voters: &[MemberId]) -> Vec<MemberId> {
-        let me = roster.my_id();
-        let all = roster.live_count() <= self.config.observe_all_up_to;
+    pub fn connection_partners(&mut self, member_table: &MemberTable, voters: &[MemberId]) -> Vec<MemberId> {
+        let me = member_table.my_id();
+        let all = member_table.live_count() <= self.config.observe_all_up_to;
         let connections = &mut self.connections;
-        if !self.running || !has_liveness_connections(roster, me) {
+        if !self.running || !has_liveness_connections(member_table, me) {
             connections.chosen.clear();
             connections.chosen_at_change_count = None;
-        } else if connections.chosen_at_change_count != Some(roster.changes()) {
-            connections.chosen_at_change_count = Some(roster.changes());
-            let eligible =
-                roster.live_profiles().filter(|p| p.id != me && p.has_liveness_connections()).map(|p| p.id);
+        } else if connections.chosen_at_change_count != Some(member_table.changes()) {
+            connections.chosen_at_change_count = Some(member_table.changes());
+            let eligible = member_table
+                .live_profiles()
+                .filter(|p| p.id != me && p.has_liveness_connections())
+                .map(|p| p.id);
             connections.chosen = if all {
                 eligible.filter(|id| edges::initiates_edge(me, *id)).collect()
             } else {
                 // Reading all profiles is slow, and usually every member is eligible.
-                let count = (roster.live_count() as f64).ln().ceil() as usize + SPARE_CONNECTIONS;
-                let picks = pick_by_rendezvous_hash(me, roster.live_ids().filter(|id| *id != me), count);
-                let are_eligible = picks.iter().all(|id| has_liveness_connections(roster, *id));
+                let count = (member_table.live_count() as f64).ln().ceil() as usize + SPARE_CONNECTIONS;
+                let picks =
+                    pick_by_rendezvous_hash(me, member_table.live_ids().filter(|id| *id != me), count);
+                let are_eligible = picks.iter().all(|id| has_liveness_connections(member_table, *id));
                 if are_eligible { picks } else { pick_by_rendezvous_hash(me, eligible, count) }
             };
         }
         let mut partners = connections.chosen.clone();
         if connections.chosen_at_change_count.is_some() {
-            let is_mine =
-                |id: &&MemberId| edges::initiates_edge(me, **id) && has_liveness_connections(roster, **id);
+            let is_mine = |id: &&MemberId| {
+                edges::initiates_edge(me, **id) && has_liveness_connections(member_table, **id)
+            };
             let more = voters.iter().filter(is_mine).filter(|id| !connections.chosen.contains(id));
             partners.extend(more);
-            let next = roster.next_on_ring();
+            let next = member_table.next_on_ring();
             let is_watched =
-                |id: &MemberId| (all || next == Some(*id)) && has_liveness_connections(roster, *id);
+                |id: &MemberId| (all || next == Some(*id)) && has_liveness_connections(member_table, *id);
             for id in self.newcomers.ids().filter(is_watched) {
                 if !partners.contains(&id) {
                     partners.push(id);
@@ -166,35 +170,35 @@ impl Detector {
 
     /// Whether this member still lacks liveness connections that its peers need to witness its exit. In a small
     /// cluster it needs all of them, because an unconnected peer would declare it dead without evidence (`D21`).
-    pub fn lacks_witnesses(&self, roster: &Roster) -> bool {
-        let me = roster.my_id();
-        let is_small = roster.live_count() <= self.config.observe_all_up_to;
+    pub fn lacks_witnesses(&self, member_table: &MemberTable) -> bool {
+        let me = member_table.my_id();
+        let is_small = member_table.live_count() <= self.config.observe_all_up_to;
         let is_missing = |id: MemberId| {
             id != me
                 && !self.connections.is_open(id)
-                && has_liveness_connections(roster, id)
+                && has_liveness_connections(member_table, id)
                 && !self.has_refused_connection(id)
         };
-        roster.profile(me).is_some_and(|p| p.has_liveness_connections() && !p.is_forwarded())
+        member_table.profile(me).is_some_and(|p| p.has_liveness_connections() && !p.is_forwarded())
             && (is_small || self.connections.open.len() < SPARE_CONNECTIONS)
-            && roster.live_ids().any(is_missing)
+            && member_table.live_ids().any(is_missing)
     }
 
     /// Helps to confirm that a suspect's process has exited, by queueing a check of its ports. In a large
     /// cluster, only a few random members do so. This is needed if the suspect's other liveness connections
     /// led to members that exited with it.
-    pub fn queue_port_check(&mut self, id: MemberId, roster: &Roster, rng: &mut Rng) {
-        let me = roster.my_id();
+    pub fn queue_port_check(&mut self, id: MemberId, member_table: &MemberTable, rng: &mut Rng) {
+        let me = member_table.my_id();
         if !self.needs_witnesses(id, me)
             || self.connections.is_open(id)
-            || !has_liveness_connections(roster, me)
+            || !has_liveness_connections(member_table, me)
         {
             return;
         }
-        let all = roster.live_count() <= self.config.observe_all_up_to;
+        let all = member_table.live_count() <= self.config.observe_all_up_to;
         let port_checks = &mut self.connections.port_checks;
         if port_checks.len() < PORT_CHECKS_MAX
-            && (all || rng.chance(PORT_CHECKS_PER_SUSPECT / roster.alive().max(1) as f64))
+            && (all || rng.chance(PORT_CHECKS_PER_SUSPECT / member_table.alive().max(1) as f64))
         {
             port_checks.push(id);
         }
@@ -232,6 +236,7 @@ impl Detector {
     }
 }
 
-pub(super) fn has_liveness_connections(roster: &Roster, id: MemberId) -> bool {
-    roster.is_live(id) && roster.profile(id).is_some_and(|profile| profile.has_liveness_connections())
+pub(super) fn has_liveness_connections(member_table: &MemberTable, id: MemberId) -> bool {
+    member_table.is_live(id)
+        && member_table.profile(id).is_some_and(|profile| profile.has_liveness_connections())
 }

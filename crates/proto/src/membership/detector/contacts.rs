@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Detector, DetectorAction};
 use crate::rng::Rng;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::{Mono, Now};
 
 /// This bit is set in the sequence numbers of pings and one-off heartbeats, but not of periodic heartbeats.
@@ -283,18 +283,18 @@ impl Detector {
 
     /// Sends the one-off heartbeats that are due, probes members that did not acknowledge theirs, and
     /// restarts the timer for periodic contacts.
-    pub(super) fn run_contacts(&mut self, now: Now, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn run_contacts(&mut self, now: Now, member_table: &MemberTable, rng: &mut Rng) {
         let now = now.mono;
         let scheduled = self.contacts.scheduled.extract_if(.., |s| s.at <= now);
         let due: Vec<_> = scheduled.map(|s| s.id).collect();
         for id in due {
-            if let Some(id) = id.or_else(|| self.random_member(roster, rng)) {
+            if let Some(id) = id.or_else(|| self.random_member(member_table, rng)) {
                 self.send_one_off_beat(now, id, false);
             }
         }
         let late: Vec<_> = self.contacts.awaited.extract_if(.., |a| a.due <= now).map(|a| a.id).collect();
         for id in late {
-            self.probe_if_live(now, id, roster);
+            self.probe_if_live(now, id, member_table);
         }
         if now + self.contact_slack() >= self.contacts.period_ends_at {
             self.contacts.period_ends_at = now + rng.jitter(CONTACT_PERIOD, 0.1);
@@ -302,7 +302,7 @@ impl Detector {
         }
         if now >= self.contacts.dead_contact_at {
             self.contacts.dead_contact_at = Mono::FAR;
-            if let Some(id) = roster.pick_dead(rng) {
+            if let Some(id) = member_table.pick_dead(rng) {
                 self.send_one_off_beat(now, id, false);
             }
         }
@@ -310,16 +310,16 @@ impl Detector {
             let isolated_from = self.pick_recently_isolated(now, rng);
             let gap = if isolated_from.is_some() { self.beat_gap() } else { self.silence_max() };
             self.contacts.next_silence_contact_at = now + gap;
-            if let Some(id) = isolated_from.or_else(|| self.random_member(roster, rng)) {
+            if let Some(id) = isolated_from.or_else(|| self.random_member(member_table, rng)) {
                 self.send_one_off_beat(now, id, false);
             }
         }
     }
 
     /// Picks a random alive member, falling back to a suspect.
-    fn random_member(&self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
-        let alive = roster.pick_alive(rng, 1, &[]).pop();
-        alive.or_else(|| roster.pick_live(rng, 1).pop())
+    fn random_member(&self, member_table: &MemberTable, rng: &mut Rng) -> Option<MemberId> {
+        let alive = member_table.pick_alive(rng, 1, &[]).pop();
+        alive.or_else(|| member_table.pick_live(rng, 1).pop())
     }
 
     /// Picks the member that gets the next periodic one-off heartbeat (`J4`).
@@ -330,26 +330,26 @@ impl Detector {
     ///
     /// The other calls pick a random live member. A fully connected cluster prefers members that have never
     /// sent a heartbeat. It returns `None` if there is no such member and no dead member.
-    pub fn contact_target(&mut self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
-        let (dead, live_count) = (roster.dead(), roster.live_count());
+    pub fn contact_target(&mut self, member_table: &MemberTable, rng: &mut Rng) -> Option<MemberId> {
+        let (dead, live_count) = (member_table.dead(), member_table.live_count());
         let is_full_mesh = live_count <= self.config.observe_all_up_to;
-        let unheard = if is_full_mesh { self.pick_unmonitored(roster, rng) } else { None };
+        let unheard = if is_full_mesh { self.pick_unmonitored(member_table, rng) } else { None };
         if dead == 0 && is_full_mesh {
             return unheard;
         }
         self.contacts.dead_contact_credit += (dead as f64 / (dead + live_count) as f64).min(0.5);
         if live_count < 2 || self.contacts.dead_contact_credit >= 1.0 {
             self.contacts.dead_contact_credit %= 1.0;
-            return roster.pick_dead(rng);
+            return member_table.pick_dead(rng);
         }
-        unheard.or_else(|| roster.pick_live(rng, 1).pop())
+        unheard.or_else(|| member_table.pick_live(rng, 1).pop())
     }
 
     /// Picks a live member that should send heartbeats to this member but does not. If it crashed before its
     /// first heartbeat, no member is monitoring it.
-    fn pick_unmonitored(&self, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
-        let me = roster.my_id();
-        let unheard = roster.live_ids().filter(|&id| id != me && !self.edges.is_monitored(id));
+    fn pick_unmonitored(&self, member_table: &MemberTable, rng: &mut Rng) -> Option<MemberId> {
+        let me = member_table.my_id();
+        let unheard = member_table.live_ids().filter(|&id| id != me && !self.edges.is_monitored(id));
         let unheard: Vec<MemberId> = unheard.collect();
         unheard.get(rng.below(unheard.len())).copied()
     }

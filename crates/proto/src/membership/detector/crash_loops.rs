@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{Detector, DetectorAction};
 use crate::shared::member::{Member, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::tables::{Recent, make_room};
 use crate::time::Mono;
 
@@ -54,9 +54,15 @@ impl CrashLoops {
 impl Detector {
     /// Whether the engine must not admit the unknown process `joiner` yet. If so, [`DetectorAction::ResumeJoin`]
     /// follows within 1.5 s.
-    pub fn delays_join(&mut self, now: Mono, joiner: &Member, reply_to: SocketAddr, roster: &Roster) -> bool {
+    pub fn delays_join(
+        &mut self,
+        now: Mono,
+        joiner: &Member,
+        reply_to: SocketAddr,
+        member_table: &MemberTable,
+    ) -> bool {
         let (id, address) = (joiner.id(), joiner.address());
-        if !self.is_crashing(now, address, roster) {
+        if !self.is_crashing(now, address, member_table) {
             return false;
         }
         let CrashLoops { joins, recheck_at, .. } = &mut self.crash_loops;
@@ -74,26 +80,26 @@ impl Detector {
 
     /// Whether a newcomer on the host of a joiner at `address` seems to have exited and is still live, or has just
     /// been declared dead.
-    fn is_crashing(&self, now: Mono, address: SocketAddr, roster: &Roster) -> bool {
+    fn is_crashing(&self, now: Mono, address: SocketAddr, member_table: &MemberTable) -> bool {
         let is_exiting = |id| {
-            let Some(peer) = roster.profile(id).filter(|peer| peer.address.ip() == address.ip()) else {
+            let Some(peer) = member_table.profile(id).filter(|peer| peer.address.ip() == address.ip()) else {
                 return false;
             };
             // Without a connection of its own, this member has no earlier sign than the successor.
             let is_displaced = peer.address == address && !self.connections.is_open(id);
-            roster.is_live(id) && (is_displaced || self.seems_to_have_exited(id))
+            member_table.is_live(id) && (is_displaced || self.seems_to_have_exited(id))
         };
         self.crash_loops.hosts_with_death.contains(now, &address.ip()) || self.newcomers.ids().any(is_exiting)
     }
 
-    pub(super) fn resume_joins(&mut self, now: Mono, roster: &Roster) {
+    pub(super) fn resume_joins(&mut self, now: Mono, member_table: &MemberTable) {
         if now < self.crash_loops.recheck_at {
             return;
         }
         let mut joins = std::mem::take(&mut self.crash_loops.joins);
-        joins.retain(|id, _| roster.liveness(*id).is_none());
+        joins.retain(|id, _| member_table.liveness(*id).is_none());
         for (id, join) in joins.iter_mut().filter(|(_, join)| join.is_waiting) {
-            if now >= join.until || !self.is_crashing(now, join.address, roster) {
+            if now >= join.until || !self.is_crashing(now, join.address, member_table) {
                 join.is_waiting = false;
                 self.actions.push_back(DetectorAction::ResumeJoin { id: *id, at: join.reply_to });
             }

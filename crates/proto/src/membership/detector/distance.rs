@@ -13,7 +13,7 @@ use super::contacts::RequestKind;
 use super::{Detector, DetectorAction};
 use crate::rng::Rng;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Message;
 use crate::tables::Timed;
 use crate::time::{Mono, answer_wait};
@@ -190,23 +190,29 @@ impl Detector {
     }
 
     /// Handles ROUND_TRIP, in which a peer reports its measurement.
-    pub fn handle_round_trip(&mut self, now: Mono, from: MemberId, millis: u16, roster: &Roster) {
-        if roster.is_live(from) {
+    pub fn handle_round_trip(&mut self, now: Mono, from: MemberId, millis: u16, member_table: &MemberTable) {
+        if member_table.is_live(from) {
             self.accept_round_trip(now, from, RoundTrip::new(Duration::from_millis(millis.into())));
         }
     }
 
     /// Uses the time of a join handshake as the estimate for `id`, until a ping has checked it.
-    pub fn assume_round_trip(&mut self, now: Mono, id: MemberId, round_trip: RoundTrip, roster: &Roster) {
-        if round_trip.is_far() && roster.is_live(id) && self.round_trips().measured(id).is_none() {
+    pub fn assume_round_trip(
+        &mut self,
+        now: Mono,
+        id: MemberId,
+        round_trip: RoundTrip,
+        member_table: &MemberTable,
+    ) {
+        if round_trip.is_far() && member_table.is_live(id) && self.round_trips().measured(id).is_none() {
             self.set_round_trip(id, Some(round_trip));
             self.distances.measure(now, id);
         }
     }
 
     /// Measures `id` without waiting for its turn in the survey, because a timer depends on the result.
-    pub fn measure_if_unknown(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        if self.distances.survey.is_some() && self.distances.is_unmeasured(id) && roster.is_alive(id) {
+    pub fn measure_if_unknown(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
+        if self.distances.survey.is_some() && self.distances.is_unmeasured(id) && member_table.is_alive(id) {
             self.distances.measure(now, id);
         }
     }
@@ -232,11 +238,11 @@ impl Detector {
     }
 
     /// Measures a new peer, or forgets one that is no longer live.
-    pub(super) fn update_distance(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        if !roster.is_live(id) {
+    pub(super) fn update_distance(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
+        if !member_table.is_live(id) {
             self.distances.running.remove(&id);
             self.set_round_trip(id, None);
-        } else if id != roster.my_id()
+        } else if id != member_table.my_id()
             && self.distances.is_unmeasured(id)
             && let Some(survey) = self.distances.survey.as_mut().filter(|survey| survey.allowance > 0)
         {
@@ -245,9 +251,9 @@ impl Detector {
         }
     }
 
-    pub(super) fn run_distances(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn run_distances(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         if let Some(last) = self.distances.survey.take_if(|survey| survey.period_ends_at <= now) {
-            self.continue_survey(now, &last, roster, rng);
+            self.continue_survey(now, &last, member_table, rng);
         }
         while let Some((id, _, mut measurement)) = self.distances.running.take_due(now) {
             if measurement.pings < PINGS_MAX {
@@ -261,13 +267,14 @@ impl Detector {
         }
     }
 
-    fn continue_survey(&mut self, now: Mono, last: &Survey, roster: &Roster, rng: &mut Rng) {
+    fn continue_survey(&mut self, now: Mono, last: &Survey, member_table: &MemberTable, rng: &mut Rng) {
         let Some((round_trip, farthest)) = self.round_trips().far_peers().next() else { return };
         let in_range_at = if is_out_of_range(round_trip) { last.in_range_at } else { now };
         let distances = &mut self.distances;
         let last_size = if now < distances.shortage.until { 0 } else { last.size };
-        let size = survey_size(last_size, roster.live_count());
-        let peers = roster.pick(rng, size, |id| roster.is_alive(id) && distances.is_unmeasured(id));
+        let size = survey_size(last_size, member_table.live_count());
+        let peers =
+            member_table.pick(rng, size, |id| member_table.is_alive(id) && distances.is_unmeasured(id));
         let allowance = size - peers.len();
         let stale = Some(farthest).filter(|id| !last.fresh.contains(id));
         peers.into_iter().chain(stale).for_each(|id| distances.measure(now, id));
@@ -288,7 +295,7 @@ mod tests {
 
     fn with_far_peer(members: u64) -> World {
         let mut world = World::new(members, |_| {});
-        world.d.handle_round_trip(world.now.mono, id(2), 300, &world.roster);
+        world.d.handle_round_trip(world.now.mono, id(2), 300, &world.member_table);
         world
     }
 
@@ -297,7 +304,7 @@ mod tests {
         world.d.distances.running = Timed::default();
         world.d.actions.clear();
         world.now.mono = world.now.mono + SURVEY_PERIOD;
-        world.d.run_distances(world.now.mono, &world.roster, &mut world.rng);
+        world.d.run_distances(world.now.mono, &world.member_table, &mut world.rng);
         world.d.actions.len() - usize::from(world.d.distances.running.contains(&id(2)))
     }
 
@@ -312,7 +319,7 @@ mod tests {
     #[test]
     fn the_survey_starts_over_when_an_estimate_was_far_too_high() {
         let mut world = with_far_peer(1_000);
-        world.d.handle_round_trip(world.now.mono, id(3), 200, &world.roster);
+        world.d.handle_round_trip(world.now.mono, id(3), 200, &world.member_table);
         assert_eq!([(); 3].map(|()| surveyed_in_next_period(&mut world)), [3, 6, 12]);
         world.d.sample_distance(world.now.mono, id(3), world.now.mono);
         assert_eq!(surveyed_in_next_period(&mut world), 3);

@@ -11,7 +11,7 @@ use crate::algorithms::phi::{ArrivalWindow, Threshold};
 use crate::rng::Rng;
 use crate::shared::config;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::{Mono, Now};
 
 /// A heartbeat interval is sampled only if the sequence number grew by at most this much. A larger jump means
@@ -318,10 +318,10 @@ pub(super) fn initiates_edge(me: MemberId, other: MemberId) -> bool {
 }
 
 impl Detector {
-    pub(super) fn start_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn start_edges(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         self.stop_edges();
         self.edges.size_at_last_choice = 0;
-        self.choose_edges(now, roster, rng);
+        self.choose_edges(now, member_table, rng);
     }
 
     pub(super) fn stop_edges(&mut self) {
@@ -368,22 +368,22 @@ impl Detector {
 
     /// Adds and removes heartbeat partners to fit the current membership (`D1`). Cheap if nothing has to
     /// change.
-    pub(super) fn choose_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn choose_edges(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         if !self.running {
             return;
         }
-        let gone: Vec<MemberId> = self.edges.ids().filter(|&id| !roster.is_live(id)).collect();
+        let gone: Vec<MemberId> = self.edges.ids().filter(|&id| !member_table.is_live(id)).collect();
         gone.into_iter().for_each(|id| self.edges.remove(id));
-        let live_count = roster.live_count();
+        let live_count = member_table.live_count();
         let k = self.config.partners;
         if live_count <= self.config.observe_all_up_to {
             self.edges.is_full_mesh = true;
             self.edges.size_at_last_choice = live_count;
-            let me = roster.my_id();
+            let me = member_table.my_id();
             for edge in &mut self.edges.list {
                 edge.chosen = initiates_edge(me, edge.id);
             }
-            for id in roster.live_ids().filter(|&id| id != me && initiates_edge(me, id)) {
+            for id in member_table.live_ids().filter(|&id| id != me && initiates_edge(me, id)) {
                 if self.edges.get(id).is_none() {
                     self.add_edge(now, id, true, false);
                 }
@@ -400,7 +400,7 @@ impl Detector {
                 let picks = if reshuffle {
                     let permanent: Vec<MemberId> =
                         self.edges.list.iter().filter(|e| e.permanent).map(|e| e.id).collect();
-                    roster.pick_alive(rng, k, &permanent)
+                    member_table.pick_alive(rng, k, &permanent)
                 } else {
                     rng.distinct(k, chosen.len())
                         .into_iter()
@@ -417,7 +417,7 @@ impl Detector {
             }
             if chosen.len() < k {
                 let except: Vec<MemberId> = self.edges.ids().collect();
-                for id in roster.pick_alive(rng, k - chosen.len(), &except) {
+                for id in member_table.pick_alive(rng, k - chosen.len(), &except) {
                     self.add_edge(now, id, true, false);
                 }
             }
@@ -426,7 +426,9 @@ impl Detector {
         for id in missing {
             match self.edges.get_mut(id) {
                 Some(edge) => edge.permanent = true,
-                None if roster.is_live(id) && id != roster.my_id() => self.add_edge(now, id, false, true),
+                None if member_table.is_live(id) && id != member_table.my_id() => {
+                    self.add_edge(now, id, false, true)
+                }
                 None => {}
             }
         }
@@ -441,10 +443,10 @@ impl Detector {
 
     /// Replaces a heartbeat partner that is reachable only through relays, if another alive member is
     /// available.
-    fn replace_relayed_partner(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    fn replace_relayed_partner(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         let Some(old) = self.edges.replace.take() else { return };
         let except: Vec<MemberId> = self.edges.ids().collect();
-        let pick = roster.pick_alive(rng, 1, &except).pop();
+        let pick = member_table.pick_alive(rng, 1, &except).pop();
         let Some(edge) = self.edges.get_mut(old) else { return };
         edge.relayed = 0;
         if let Some(new) = pick {
@@ -459,14 +461,19 @@ impl Detector {
     ///
     /// # Errors
     /// [`TooManyObserved`] if [`OBSERVED_MAX`] other members are already observed.
-    pub fn observe(&mut self, now: Now, id: MemberId, roster: &Roster) -> Result<(), TooManyObserved> {
+    pub fn observe(
+        &mut self,
+        now: Now,
+        id: MemberId,
+        member_table: &MemberTable,
+    ) -> Result<(), TooManyObserved> {
         if !self.edges.observed.contains(&id) && self.edges.observed.len() >= OBSERVED_MAX {
             return Err(TooManyObserved);
         }
         self.edges.observed.insert(id);
         match self.edges.get_mut(id) {
             Some(edge) => edge.permanent = true,
-            None if self.running && roster.is_live(id) && id != roster.my_id() => {
+            None if self.running && member_table.is_live(id) && id != member_table.my_id() => {
                 self.add_edge(now.mono, id, false, true);
             }
             None => {}
@@ -483,11 +490,11 @@ impl Detector {
         self.drop_unwanted_edges();
     }
 
-    /// When an observed ID leaves the roster, observes the instance that replaced it, if there is one.
-    pub(super) fn follow_observed(&mut self, id: MemberId, roster: &Roster) {
-        if roster.status(id).is_none()
+    /// When an observed ID leaves the member table, observes the instance that replaced it, if there is one.
+    pub(super) fn follow_observed(&mut self, id: MemberId, member_table: &MemberTable) {
+        if member_table.status(id).is_none()
             && self.edges.observed.remove(&id)
-            && let Some(next) = roster.successor(id)
+            && let Some(next) = member_table.successor(id)
         {
             self.edges.observed.insert(next.id());
         }
@@ -495,10 +502,18 @@ impl Detector {
 
     /// Records a periodic heartbeat from a peer, and starts monitoring the peer if necessary. Returns false
     /// if the peer cannot be monitored, because it is not live or too many peers are monitored already.
-    pub(super) fn record_beat(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
+    pub(super) fn record_beat(
+        &mut self,
+        now: Mono,
+        from: MemberId,
+        seq: u32,
+        member_table: &MemberTable,
+    ) -> bool {
         let watched = &mut self.edges.watched;
         if !watched.contains_key(&from) {
-            if watched.len() >= crate::membership::detector::MONITORED_PEERS_MAX || !roster.is_live(from) {
+            if watched.len() >= crate::membership::detector::MONITORED_PEERS_MAX
+                || !member_table.is_live(from)
+            {
                 return false;
             }
             watched.insert(from, Box::new(HeartbeatArrivals::new(now, &self.config)));
@@ -546,9 +561,9 @@ impl Detector {
     }
 
     /// Sends due BEATs (`D2`), and probes members whose heartbeats are overdue (`D4`).
-    pub(super) fn run_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        self.replace_relayed_partner(now, roster, rng);
-        self.send_due_beats(now, roster, rng);
+    pub(super) fn run_edges(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
+        self.replace_relayed_partner(now, member_table, rng);
+        self.send_due_beats(now, member_table, rng);
         let mut silent: Vec<MemberId> = Vec::new();
         for edge in &mut self.edges.list {
             if edge.first_ack_deadline.is_some_and(|at| at <= now) {
@@ -561,12 +576,12 @@ impl Detector {
         );
         for id in silent {
             if !self.is_probed_or_suspect(id) {
-                self.probe_if_live(now, id, roster);
+                self.probe_if_live(now, id, member_table);
             }
         }
     }
 
-    fn send_due_beats(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    fn send_due_beats(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         if now < self.edges.next_beat {
             return;
         }
@@ -580,8 +595,8 @@ impl Detector {
         }
         // If this process was paused, the next heartbeat interval of every partner will be irregular.
         let delay = now - edges.next_beat;
-        self.distances.record_timer_delay(now, delay, roster.live_count());
-        self.lag.record(delay, roster.live_count() + roster.dead());
+        self.distances.record_timer_delay(now, delay, member_table.live_count());
+        self.lag.record(delay, member_table.live_count() + member_table.dead());
         if delay > h {
             self.lag.record_pause(now, delay);
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Detector, DetectorAction, VerdictInfo};
 use crate::rng::Rng;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::Mono;
 
 /// Each local death starts probes of further peers, up to this many at a time. A peer dies only after its own
@@ -77,7 +77,13 @@ impl Detector {
     }
 
     /// Marks a member as dead locally, without gossiping it.
-    pub(super) fn declare_isolated(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn declare_isolated(
+        &mut self,
+        now: Mono,
+        id: MemberId,
+        member_table: &MemberTable,
+        rng: &mut Rng,
+    ) {
         self.end_probe(now, id);
         self.suspicions.remove(id);
         self.contacts.stop_waiting_for(id);
@@ -94,8 +100,8 @@ impl Detector {
 
         let room = CONCURRENT_PROBES_MAX.saturating_sub(self.probes.running_count());
         let is_unchecked = |peer| !self.isolation.dead.contains(&peer) && !self.is_probed_or_suspect(peer);
-        for peer in roster.pick(rng, room, is_unchecked) {
-            self.probe_if_live(now, peer, roster);
+        for peer in member_table.pick(rng, room, is_unchecked) {
+            self.probe_if_live(now, peer, member_table);
         }
     }
 

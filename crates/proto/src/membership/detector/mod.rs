@@ -37,8 +37,8 @@ pub use verdicts::VerdictInfo;
 use crate::rng::Rng;
 use crate::shared::config;
 use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::metrics::DetectorMetrics;
-use crate::shared::roster::Roster;
 use crate::shared::wire::{AckFlags, Beat, Message};
 use crate::time::{Mono, Now};
 
@@ -225,10 +225,10 @@ impl Detector {
 
     /// Starts sending heartbeats: periodic ones to newly chosen partners (`D1`), and occasional ones to other
     /// members. Must be called again after this member's ID changes.
-    pub fn start(&mut self, now: Now, roster: &Roster, rng: &mut Rng) {
+    pub fn start(&mut self, now: Now, member_table: &MemberTable, rng: &mut Rng) {
         self.running = true;
         self.last_received_at = self.last_received_at.max(now.mono);
-        self.start_edges(now.mono, roster, rng);
+        self.start_edges(now.mono, member_table, rng);
         self.start_contacts(now.mono, rng);
         self.connections.has_new_partners = true;
     }
@@ -266,13 +266,13 @@ impl Detector {
 
     /// Handles a BEAT. Returns whether this member monitors the sender, which the engine reports in the ACK's
     /// `watched` flag.
-    pub fn handle_beat(&mut self, now: Now, from: MemberId, beat: &Beat, roster: &Roster) -> bool {
+    pub fn handle_beat(&mut self, now: Now, from: MemberId, beat: &Beat, member_table: &MemberTable) -> bool {
         let watched = if beat.once {
             self.is_watched(from)
         } else {
-            self.record_beat(now.mono, from, beat.seq, roster)
+            self.record_beat(now.mono, from, beat.seq, member_table)
         };
-        if self.unanswered_since(now.mono).is_some() && roster.is_live(from) {
+        if self.unanswered_since(now.mono).is_some() && member_table.is_live(from) {
             // The heartbeat finishes the probe, but only a response shows that this member can send again.
             let seq = self.requests.push(now.mono, from, contacts::RequestKind::Ping);
             self.send(from, Message::Ping { seq, origin: None });
@@ -285,7 +285,7 @@ impl Detector {
         } else if self.edges.is_monitored(from) {
             // The sender reports that it has received nothing for a long time, so check that it can be
             // reached (`D15`).
-            self.probe_if_live(now.mono, from, roster);
+            self.probe_if_live(now.mono, from, member_table);
         }
         watched
     }
@@ -298,11 +298,11 @@ impl Detector {
         seq: u32,
         flags: &AckFlags,
         origin: Option<MemberId>,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> AckMatch {
         let now = now.mono;
         if let Some(origin) = origin {
-            if origin == roster.my_id() || roster.status(origin).is_none() {
+            if origin == member_table.my_id() || member_table.status(origin).is_none() {
                 return AckMatch::None;
             }
             self.end_probe(now, from);
@@ -316,16 +316,16 @@ impl Detector {
             && seq & contacts::REQUEST_BIT == 0
             && let Some(at) = self.record_beat_ack(now, from, seq)
         {
-            self.handle_answer(now, from, at, roster);
+            self.handle_answer(now, from, at, member_table);
             return AckMatch::Beat { once: false, at };
         }
         match self.requests.answer(seq, from, flags.to_beat) {
             Some((contacts::RequestKind::Once, at)) => {
-                self.handle_answer(now, from, at, roster);
+                self.handle_answer(now, from, at, member_table);
                 AckMatch::Beat { once: true, at }
             }
             Some((contacts::RequestKind::Ping, at)) => {
-                self.handle_answer(now, from, at, roster);
+                self.handle_answer(now, from, at, member_table);
                 self.apply_watched_flag(from, flags);
                 AckMatch::Ping
             }
@@ -343,8 +343,8 @@ impl Detector {
     }
 
     /// Handles a direct response to a request sent at `at`.
-    fn handle_answer(&mut self, now: Mono, from: MemberId, at: Mono, roster: &Roster) {
-        if roster.is_live(from) {
+    fn handle_answer(&mut self, now: Mono, from: MemberId, at: Mono, member_table: &MemberTable) {
+        if member_table.is_live(from) {
             self.sample_distance(now, from, at);
         }
         self.count_answer(now);
@@ -381,18 +381,18 @@ impl Detector {
         from: MemberId,
         seq: u32,
         origin: Option<MemberId>,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) {
         let prober = origin.unwrap_or(from);
-        if roster.status(from).is_none() || prober == roster.my_id() {
+        if member_table.status(from).is_none() || prober == member_table.my_id() {
             return;
         }
-        if roster.is_alive(from) {
+        if member_table.is_alive(from) {
             self.edges.probe_ended_at(now.mono, from);
         }
         // The prober had to use a relay, so the direct link to the prober may have failed. Check the link,
         // because the prober's heartbeats would still arrive if only one direction is broken (`D18`).
-        if origin.is_some() && roster.is_alive(prober) {
+        if origin.is_some() && member_table.is_alive(prober) {
             self.check_link(now.mono, prober);
         }
         let watched = self.edges.get(prober).is_some();
@@ -402,12 +402,19 @@ impl Detector {
 
     /// Handles a request (PING_VIA) to ping `target` on the sender's behalf. Confirms the request with a
     /// RECEIPT, and sends the PING if `target` is a known member.
-    pub fn handle_ping_via(&mut self, now: Now, from: MemberId, seq: u32, target: MemberId, roster: &Roster) {
-        if roster.status(from).is_none() {
+    pub fn handle_ping_via(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        seq: u32,
+        target: MemberId,
+        member_table: &MemberTable,
+    ) {
+        if member_table.status(from).is_none() {
             return;
         }
         self.send(from, Message::Receipt { seq });
-        if target != roster.my_id() && target != from && roster.status(target).is_some() {
+        if target != member_table.my_id() && target != from && member_table.status(target).is_some() {
             self.relayed.push(now.mono, from, seq, target);
             self.send(target, Message::Ping { seq, origin: Some(from) });
         }
@@ -422,11 +429,11 @@ impl Detector {
         }
     }
 
-    /// Must be called after every change to the roster record of `id`. When a restarted member replaces its
+    /// Must be called after every change to the member table record of `id`. When a restarted member replaces its
     /// old instance, call it for both IDs.
-    pub fn handle_member(&mut self, now: Now, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    pub fn handle_member(&mut self, now: Now, id: MemberId, member_table: &MemberTable, rng: &mut Rng) {
         let mono = now.mono;
-        let live = roster.status(id);
+        let live = member_table.status(id);
         self.connections.handle_liveness(id, live.map(|(_, liveness)| liveness));
         if let Some((incarnation, _)) = live.filter(|(_, liveness)| liveness.is_live()) {
             if self.suspicions.incarnation(id).is_some_and(|at| at < incarnation) {
@@ -437,16 +444,16 @@ impl Detector {
             }
             self.require_refutation(id);
             // A newcomer that has refuted its accusation runs, whatever its port does.
-            if roster.is_alive(id) && self.is_refusing_newcomer(id) {
+            if member_table.is_alive(id) && self.is_refusing_newcomer(id) {
                 self.newcomers.forget(id);
             }
             // A small cluster is fully connected, so this member may have to open a liveness connection to a
             // member that has just joined.
-            if roster.live_count() <= self.config.observe_all_up_to && !self.connections.is_open(id) {
+            if member_table.live_count() <= self.config.observe_all_up_to && !self.connections.is_open(id) {
                 self.connections.has_new_partners = true;
             }
         } else {
-            self.record_dead_newcomer(mono, id, roster);
+            self.record_dead_newcomer(mono, id, member_table);
             self.suspicions.remove(id);
             self.end_probe(mono, id);
             self.edges.watched.remove(&id);
@@ -459,24 +466,24 @@ impl Detector {
             if live.is_none() {
                 self.isolation.record_forgotten(id);
             }
-            self.follow_observed(id, roster);
+            self.follow_observed(id, member_table);
         }
-        self.update_distance(mono, id, roster);
-        self.update_accusers_needed(mono, roster);
-        self.choose_edges(mono, roster, rng);
+        self.update_distance(mono, id, member_table);
+        self.update_accusers_needed(mono, member_table);
+        self.choose_edges(mono, member_table, rng);
     }
 
     /// Runs the timers that are due. The caller must first read all pending datagrams, so that no member is
     /// suspected while its messages wait in the socket buffer.
-    pub fn handle_timeout(&mut self, now: Now, roster: &Roster, rng: &mut Rng) {
+    pub fn handle_timeout(&mut self, now: Now, member_table: &MemberTable, rng: &mut Rng) {
         self.newcomers.expire(now.mono);
-        self.run_contacts(now, roster, rng);
-        self.run_edges(now.mono, roster, rng);
-        self.run_probes(now.mono, roster, rng);
-        self.run_suspicions(now.mono, roster, rng);
-        self.run_links(now.mono, roster);
-        self.run_distances(now.mono, roster, rng);
-        self.resume_joins(now.mono, roster);
+        self.run_contacts(now, member_table, rng);
+        self.run_edges(now.mono, member_table, rng);
+        self.run_probes(now.mono, member_table, rng);
+        self.run_suspicions(now.mono, member_table, rng);
+        self.run_links(now.mono, member_table);
+        self.run_distances(now.mono, member_table, rng);
+        self.resume_joins(now.mono, member_table);
     }
 
     /// When [`Detector::handle_timeout`] is due.
@@ -534,11 +541,11 @@ impl Detector {
     ///   exit.
     /// - A dead member: infinity.
     /// - All other members, including unknown ones: `None`.
-    pub fn phi(&self, now: Now, id: MemberId, roster: &Roster) -> Option<f64> {
-        if id == roster.my_id() {
+    pub fn phi(&self, now: Now, id: MemberId, member_table: &MemberTable) -> Option<f64> {
+        if id == member_table.my_id() {
             return Some(0.0);
         }
-        match roster.liveness(id)? {
+        match member_table.liveness(id)? {
             Liveness::Left => None,
             Liveness::Dead => Some(f64::INFINITY),
             Liveness::Alive => self.edges.phi(now.mono, id, &self.config),

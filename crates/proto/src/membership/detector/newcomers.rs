@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Detector;
 use super::connections::has_liveness_connections;
 use crate::shared::member::{Claim, Liveness, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::tables::make_room;
 use crate::time::Mono;
 
@@ -62,21 +62,27 @@ impl Newcomers {
 
 impl Detector {
     /// Records that the first record of the live member `id` has arrived.
-    pub fn handle_newcomer(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        if roster.live_count() == 2 && roster.is_live(id) {
+    pub fn handle_newcomer(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
+        if member_table.live_count() == 2 && member_table.is_live(id) {
             self.first_peer_at = now;
         }
         self.isolation.record_newcomer(id);
-        if self.running && has_liveness_connections(roster, id) {
+        if self.running && has_liveness_connections(member_table, id) {
             self.newcomers.set_stage(now, id, Stage::Joined);
-            self.connections.has_new_partners |=
-                self.connections.would_choose(roster.my_id(), id) || roster.next_on_ring() == Some(id);
+            self.connections.has_new_partners |= self.connections.would_choose(member_table.my_id(), id)
+                || member_table.next_on_ring() == Some(id);
         }
     }
 
     /// Handles a liveness connection to `id` that was refused, or answered by another member, after `took`.
     /// Starts a short probe if `id` is a newcomer whose exit no member can witness.
-    pub fn handle_connection_refused(&mut self, now: Mono, id: MemberId, took: Duration, roster: &Roster) {
+    pub fn handle_connection_refused(
+        &mut self,
+        now: Mono,
+        id: MemberId,
+        took: Duration,
+        member_table: &MemberTable,
+    ) {
         if self.newcomers.stage(id) == Some(Stage::Joined)
             && !self.connections.is_open(id)
             && !self.survivor.is_broken(id)
@@ -84,13 +90,13 @@ impl Detector {
         {
             self.newcomers.set_stage(now, id, Stage::Probed);
             let time = self.probe_round_duration(Some(id)).max(took * PROBE_ROUND_TRIPS);
-            self.start_short_probe(now, id, time, roster);
+            self.start_short_probe(now, id, time, member_table);
         }
     }
 
     /// Records that a liveness connection to `id` was closed without a goodbye and without a reset.
-    pub fn handle_connection_eof(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        if let Some((incarnation, _)) = roster.status(id).filter(|_| self.is_newcomer(id)) {
+    pub fn handle_connection_eof(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
+        if let Some((incarnation, _)) = member_table.status(id).filter(|_| self.is_newcomer(id)) {
             self.late_witnesses.record_close(now, id, incarnation);
         }
         if self.newcomers.stage(id) == Some(Stage::Joined) {
@@ -113,10 +119,10 @@ impl Detector {
     }
 
     /// Notes the host of `id`, if `id` is a newcomer that has been declared dead after a sign of an exit (`D22`).
-    pub(super) fn record_dead_newcomer(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+    pub(super) fn record_dead_newcomer(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
         if self.newcomers.stage(id).is_some_and(|stage| stage != Stage::Joined || self.is_exit_witnessed(id))
-            && roster.liveness(id) == Some(Liveness::Dead)
-            && let Some(profile) = roster.profile(id)
+            && member_table.liveness(id) == Some(Liveness::Dead)
+            && let Some(profile) = member_table.profile(id)
         {
             self.crash_loops.record_death(now, profile.address.ip());
         }

@@ -8,7 +8,7 @@ use super::contacts::{CONTACTS_AFTER_PARTITION, RequestKind};
 use super::{Detector, DetectorAction, VerdictInfo};
 use crate::rng::Rng;
 use crate::shared::member::{Claim, Incarnation, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Message;
 use crate::tables::Timed;
 use crate::time::Mono;
@@ -148,10 +148,10 @@ impl Detector {
     }
 
     /// Probes `id` if it is a live peer.
-    pub fn probe_if_live(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        if let Some((incarnation, liveness)) = roster.status(id)
+    pub fn probe_if_live(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
+        if let Some((incarnation, liveness)) = member_table.status(id)
             && liveness.is_live()
-            && id != roster.my_id()
+            && id != member_table.my_id()
         {
             self.start_probe(now, id, incarnation, None);
         }
@@ -202,8 +202,14 @@ impl Detector {
 
     /// Starts a probe of the newcomer `id` whose rounds take `time` together, in place of any other probe of
     /// that member (`D21`).
-    pub(super) fn start_short_probe(&mut self, now: Mono, id: MemberId, time: Duration, roster: &Roster) {
-        self.probe_if_live(now, id, roster);
+    pub(super) fn start_short_probe(
+        &mut self,
+        now: Mono,
+        id: MemberId,
+        time: Duration,
+        member_table: &MemberTable,
+    ) {
+        self.probe_if_live(now, id, member_table);
         if let Some(probe) = self.probes.running.get_mut(&id) {
             probe.short_time = Some(time);
             self.begin_attempt(now, id);
@@ -252,26 +258,26 @@ impl Detector {
     }
 
     /// Sends the next pings of the probes that are due, and concludes probes whose last pings have timed out.
-    pub(super) fn run_probes(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn run_probes(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         while let Some(id) = self.probes.running.next_due(now) {
             let Some(probe) = self.probes.running.get(&id) else { return };
             if probe.round == 0 {
                 self.begin_attempt(now, id);
             } else if probe.round < self.config.probe_rounds {
-                self.next_round(now, id, roster, rng);
+                self.next_round(now, id, member_table, rng);
             } else {
-                self.conclude_attempt(now, id, roster, rng);
+                self.conclude_attempt(now, id, member_table, rng);
             }
         }
     }
 
     /// Continues a probe: pings `id` directly again, and asks a few new relays to ping it too.
-    fn next_round(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    fn next_round(&mut self, now: Mono, id: MemberId, member_table: &MemberTable, rng: &mut Rng) {
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         probe.round += 1;
         let due = now + probe.length;
-        let mut relays = roster.pick(rng, self.config.relays, |relay| {
-            relay != id && roster.is_alive(relay) && !probe.relays.contains(&relay)
+        let mut relays = member_table.pick(rng, self.config.relays, |relay| {
+            relay != id && member_table.is_alive(relay) && !probe.relays.contains(&relay)
         });
         // No relay has responded yet, so few members may be reachable. Use the member that was heard from
         // last as a relay.
@@ -279,7 +285,7 @@ impl Detector {
         if probe.round > 2
             && probe.receipts == 0
             && heard != id
-            && roster.is_alive(heard)
+            && member_table.is_alive(heard)
             && !relays.contains(&heard)
         {
             relays.truncate(self.config.relays.saturating_sub(1));
@@ -287,7 +293,7 @@ impl Detector {
         }
         // A small cluster soon runs out of unused relays, so reuse some.
         let except: Vec<MemberId> = relays.iter().copied().chain([id]).collect();
-        relays.extend(roster.pick_alive(rng, self.config.relays - relays.len(), &except));
+        relays.extend(member_table.pick_alive(rng, self.config.relays - relays.len(), &except));
         probe.relays.extend(&relays);
         self.probes.running.set_due(id, due);
         self.send_probe_ping(now, id);
@@ -299,7 +305,7 @@ impl Detector {
 
     /// Handles a probe whose last pings have timed out. Suspects `id`, or retries if the fault may lie with
     /// this member's own network (`D6`).
-    fn conclude_attempt(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    fn conclude_attempt(&mut self, now: Mono, id: MemberId, member_table: &MemberTable, rng: &mut Rng) {
         let (answers, unanswered_since) = (self.answers, self.unanswered_since(now));
         let Some(probe) = self.probes.running.get(&id) else { return };
         // The patience follows the silence that the phi options tolerate, as it does for a suspect.
@@ -307,11 +313,12 @@ impl Detector {
             Some(until) => self.isolated_at(now, probe.first_began_at).max(until + self.config.patience),
             None => self.isolated_at(now, probe.first_began_at),
         };
-        let (is_isolated, is_gone) = (self.is_isolated(), self.suspicions.is_found_gone(id, roster.my_id()));
+        let (is_isolated, is_gone) =
+            (self.is_isolated(), self.suspicions.is_found_gone(id, member_table.my_id()));
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         // Drop the probe if the probed member has left, died or announced a newer incarnation in the
         // meantime.
-        let live = roster.status(id).filter(|(_, liveness)| liveness.is_live());
+        let live = member_table.status(id).filter(|(_, liveness)| liveness.is_live());
         let Some((incarnation, _)) = live.filter(|(known, _)| *known <= probe.incarnation) else {
             self.end_probe(now, id);
             return;
@@ -332,7 +339,7 @@ impl Detector {
             self.unanswered = Some((unanswered_since.unwrap_or(pinging_since), now));
             // Only an attempt that began after the patience counts, so that a pause during it kills no peer.
             if probe.began >= isolated_at && !is_gone {
-                self.declare_isolated(now, id, roster, rng);
+                self.declare_isolated(now, id, member_table, rng);
                 return;
             }
             let retry_at = now + ISOLATED_RETRY_DELAY * (1 + probe.isolated_tries);
@@ -340,7 +347,7 @@ impl Detector {
             probe.isolated_tries = (probe.isolated_tries + 1).min(ISOLATED_BACKOFF_STEPS_MAX);
             probe.round = 0;
             self.probes.running.set_due(id, due);
-            self.search_reachable_peers(now, roster, rng);
+            self.search_reachable_peers(now, member_table, rng);
         } else if let Some(until) = tolerated_until {
             probe.round = 0;
             self.probes.running.set_due(id, until.min(now + TOLERATED_RETRY_DELAY));
@@ -350,7 +357,7 @@ impl Detector {
             // Some members responded, but no relay did. Retry with longer rounds and other relays.
             probe.no_relay_retries += 1;
             self.begin_attempt(now, id);
-            self.search_reachable_peers(now, roster, rng);
+            self.search_reachable_peers(now, member_table, rng);
         } else {
             // Suspect the probed member: a relay responded, no relay was available, or the retries are used
             // up.
@@ -361,7 +368,7 @@ impl Detector {
                 // Most relays are silent too, so the failure probably affects more members.
                 self.schedule_random_contacts(now, CONTACTS_AFTER_PARTITION, rng);
             }
-            if self.suspicions.accused_by(id, incarnation, roster.my_id()) {
+            if self.suspicions.accused_by(id, incarnation, member_table.my_id()) {
                 return;
             }
             let phi = self.edges.phi(now, id, &self.config).unwrap_or(0.0);
@@ -378,13 +385,14 @@ impl Detector {
 
     /// Pings a sample of members to find reachable ones (`D6`). On the small side of a partition, random
     /// relays would rarely find them.
-    fn search_reachable_peers(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    fn search_reachable_peers(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         if now < self.probes.next_peer_search_at {
             return;
         }
         self.probes.next_peer_search_at = now + PEER_SEARCH_INTERVAL;
-        let asked = (roster.live_count() / PEER_SEARCH_DIVISOR).clamp(1, PEER_SEARCH_PINGS_MAX);
-        let others = roster.pick(rng, asked, |id| roster.is_alive(id) && !self.probes.running.contains(&id));
+        let asked = (member_table.live_count() / PEER_SEARCH_DIVISOR).clamp(1, PEER_SEARCH_PINGS_MAX);
+        let others = member_table
+            .pick(rng, asked, |id| member_table.is_alive(id) && !self.probes.running.contains(&id));
         for id in others {
             let seq = self.requests.push(now, id, RequestKind::Ping);
             self.send(id, Message::Ping { seq, origin: None });

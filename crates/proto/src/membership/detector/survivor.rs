@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Detector;
 use super::connections::has_liveness_connections;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::tables::Recent;
 use crate::time::Mono;
 
@@ -58,34 +58,34 @@ impl SurvivorChecks {
 
 impl Detector {
     /// Probes a peer whose liveness connection has closed without proof of an exit.
-    pub fn handle_connection_broken(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        if roster.is_live(id) && !self.survivor.newly_connected.contains(now, &id) {
+    pub fn handle_connection_broken(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
+        if member_table.is_live(id) && !self.survivor.newly_connected.contains(now, &id) {
             self.survivor.broken.insert(id);
         }
-        self.probe_if_live(now, id, roster);
+        self.probe_if_live(now, id, member_table);
     }
 
     /// Whether this member misses a peer, and has no sign that any other peer still runs.
-    fn may_be_sole_survivor(&self, roster: &Roster) -> bool {
-        let me = roster.my_id();
+    fn may_be_sole_survivor(&self, member_table: &MemberTable) -> bool {
+        let me = member_table.my_id();
         self.connections.is_empty()
             && !(self.probes.is_empty() && self.suspicions.is_empty())
             && self.running
             // A peer that has died locally may run, and a firewall may have reset its connection.
             && !self.is_isolated()
             && self.accusers_needed() > 1
-            && has_liveness_connections(roster, me)
+            && has_liveness_connections(member_table, me)
             && self.survivor.broken.iter().all(|id| self.suspicions.is_found_gone(*id, me))
     }
 
     /// Returns the addresses whose ports the host must check now. Call [`Detector::handle_ports_closed`] for
     /// each address at which both ports refuse traffic.
-    pub fn take_survivor_checks(&mut self, now: Mono, roster: &Roster) -> Vec<SocketAddr> {
-        if !self.may_be_sole_survivor(roster) {
+    pub fn take_survivor_checks(&mut self, now: Mono, member_table: &MemberTable) -> Vec<SocketAddr> {
+        if !self.may_be_sole_survivor(member_table) {
             return Vec::new();
         }
-        let (me, running) = (roster.my_id(), &mut self.survivor.running);
-        let due: Vec<(MemberId, SocketAddr)> = roster
+        let (me, running) = (member_table.my_id(), &mut self.survivor.running);
+        let due: Vec<(MemberId, SocketAddr)> = member_table
             .live_profiles()
             .filter(|peer| peer.id != me && peer.has_liveness_connections())
             .filter(|peer| !self.suspicions.is_found_gone(peer.id, me) && !running.contains(now, &peer.id))

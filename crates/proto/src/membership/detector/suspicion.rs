@@ -7,7 +7,7 @@ use super::contacts::{CONTACTS_AFTER_DEATH, RequestKind};
 use super::{DeathReportOutcome, Detector, DetectorAction, SuspicionOutcome, VerdictInfo};
 use crate::rng::Rng;
 use crate::shared::member::{ACCUSERS_MAX, Accuser, Claim, Incarnation, Liveness, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Message;
 use crate::tables::Timed;
 use crate::time::{Mono, Now};
@@ -143,20 +143,21 @@ impl Detector {
         &mut self,
         now: Now,
         claim: &Claim,
-        roster: &Roster,
+        member_table: &MemberTable,
         rng: &mut Rng,
     ) -> SuspicionOutcome {
         let (now, id) = (now.mono, claim.id);
-        self.update_accusers_needed(now, roster);
+        self.update_accusers_needed(now, member_table);
         // A member that is dead or has left can only be suspected at a newer incarnation.
-        let is_current = roster.status(id).is_some_and(|(known, liveness)| {
+        let is_current = member_table.status(id).is_some_and(|(known, liveness)| {
             known < claim.incarnation || (known == claim.incarnation && liveness.is_live())
         });
-        let accusers_are_dead = claim.accusers.iter().all(|a| roster.liveness(a.id) == Some(Liveness::Dead));
-        if !is_current || id == roster.my_id() || accusers_are_dead {
+        let accusers_are_dead =
+            claim.accusers.iter().all(|a| member_table.liveness(a.id) == Some(Liveness::Dead));
+        if !is_current || id == member_table.my_id() || accusers_are_dead {
             return SuspicionOutcome::Unchanged;
         }
-        let me = roster.my_id();
+        let me = member_table.my_id();
         if claim.accusers.contains(&Accuser::witness(me)) && !self.suspicions.is_found_gone(id, me) {
             self.isolation.record_exit(now);
         }
@@ -200,7 +201,7 @@ impl Detector {
                 accusers.push(*accuser);
             }
         }
-        let is_accuser = accusers.iter().any(|a| a.id == roster.my_id());
+        let is_accuser = accusers.iter().any(|a| a.id == member_table.my_id());
         let suspicion =
             Suspicion { incarnation: claim.incarnation, since: now, accusers, ..Suspicion::default() };
         self.suspicions.running.insert(id, Mono::FAR, suspicion);
@@ -208,7 +209,7 @@ impl Detector {
         self.schedule_final_pings(now, id);
         // Verify the suspicion with a probe if this member monitors the suspect, or is one of a few members
         // chosen at random (`D8`).
-        let should_verify = self.edges.is_monitored(id) || self.should_verify(roster, rng);
+        let should_verify = self.edges.is_monitored(id) || self.should_verify(member_table, rng);
         if !is_accuser && should_verify {
             self.start_probe(now, id, claim.incarnation, None);
         }
@@ -216,10 +217,15 @@ impl Detector {
     }
 
     /// Handles a peer's report that a member is dead, while this member still considers it live (`D12`).
-    pub fn handle_death_report(&mut self, now: Now, claim: &Claim, roster: &Roster) -> DeathReportOutcome {
+    pub fn handle_death_report(
+        &mut self,
+        now: Now,
+        claim: &Claim,
+        member_table: &MemberTable,
+    ) -> DeathReportOutcome {
         let (now, id) = (now.mono, claim.id);
-        let known = roster.status(id).filter(|(inc, l)| l.is_live() && *inc <= claim.incarnation);
-        if known.is_none() || id == roster.my_id() {
+        let known = member_table.status(id).filter(|(inc, l)| l.is_live() && *inc <= claim.incarnation);
+        if known.is_none() || id == member_table.my_id() {
             return DeathReportOutcome::Ignored;
         }
         match self.suspicions.running.get_mut(&id) {
@@ -332,45 +338,46 @@ impl Detector {
     /// Gossips a suspicion again because it has too few accusers, and lets a few members probe the suspect
     /// again (`D9`). A member that missed the suspicion would otherwise start its timeout only when the death
     /// is reported.
-    fn regossip_suspicion(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    fn regossip_suspicion(&mut self, now: Mono, id: MemberId, member_table: &MemberTable, rng: &mut Rng) {
         let Some(s) = self.suspicions.running.get_mut(&id) else { return };
         s.reminded = true;
-        let (incarnation, is_accuser) = (s.incarnation, s.accusers.iter().any(|a| a.id == roster.my_id()));
+        let (incarnation, is_accuser) =
+            (s.incarnation, s.accusers.iter().any(|a| a.id == member_table.my_id()));
         self.actions.push_back(DetectorAction::Remind { id });
         self.schedule_final_pings(now, id);
-        if !is_accuser && self.should_verify(roster, rng) {
+        if !is_accuser && self.should_verify(member_table, rng) {
             self.start_probe(now, id, incarnation, None);
         }
     }
 
     /// Randomly decides whether this member probes a suspect that it does not monitor (`D8`). Suspects do not
     /// count as possible probers, because in a partition they are on the other side.
-    fn should_verify(&self, roster: &Roster, rng: &mut Rng) -> bool {
-        let eligible = roster.live_count().saturating_sub(self.suspicions.running.len()).max(1);
+    fn should_verify(&self, member_table: &MemberTable, rng: &mut Rng) -> bool {
+        let eligible = member_table.live_count().saturating_sub(self.suspicions.running.len()).max(1);
         rng.chance(VERIFIERS_PER_SUSPICION / eligible as f64)
     }
 
     /// Records that this member has found both ports of the suspect `id` closed (`D19`).
-    pub fn record_ports_closed(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+    pub fn record_ports_closed(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
         if let Some(s) = self.suspicions.running.get_mut(&id) {
             if !std::mem::replace(&mut s.has_closed_ports, true) {
                 self.isolation.record_exit(now);
             }
-            self.update_accusers_needed(now, roster);
+            self.update_accusers_needed(now, member_table);
         }
     }
 
     /// Whether this member has found all other members gone, so that no member is left to confirm that
     /// (`D19`).
-    fn is_sole_survivor(&self, roster: &Roster) -> bool {
+    fn is_sole_survivor(&self, member_table: &MemberTable) -> bool {
         let running = &self.suspicions.running;
-        running.len() + 1 == roster.live_count()
-            && running.iter().all(|(id, _)| self.suspicions.is_found_gone(*id, roster.my_id()))
+        running.len() + 1 == member_table.live_count()
+            && running.iter().all(|(id, _)| self.suspicions.is_found_gone(*id, member_table.my_id()))
     }
 
     /// Reschedules all suspicions when the number of accusers needed has changed.
-    pub(super) fn update_accusers_needed(&mut self, now: Mono, roster: &Roster) {
-        let one_accuser_suffices = roster.live_count() <= 2 || self.is_sole_survivor(roster);
+    pub(super) fn update_accusers_needed(&mut self, now: Mono, member_table: &MemberTable) {
+        let one_accuser_suffices = member_table.live_count() <= 2 || self.is_sole_survivor(member_table);
         if one_accuser_suffices != self.suspicions.one_accuser_suffices {
             self.suspicions.one_accuser_suffices = one_accuser_suffices;
             let ids: Vec<MemberId> = self.suspicions.running.iter().map(|(id, _)| *id).collect();
@@ -388,23 +395,23 @@ impl Detector {
 
     /// Advances the suspicions whose timers are due: gossips them again, pings the suspect, or declares it
     /// dead.
-    pub(super) fn run_suspicions(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
-        self.update_accusers_needed(now, roster);
+    pub(super) fn run_suspicions(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
+        self.update_accusers_needed(now, member_table);
         while let Some(id) = self.suspicions.running.next_due(now) {
             let Some(s) = self.suspicions.running.get(&id) else { return };
             if s.pinging_since.is_none() && self.needs_regossip(id) {
-                self.regossip_suspicion(now, id, roster, rng);
+                self.regossip_suspicion(now, id, member_table, rng);
             } else if s.final_pings < FINAL_PINGS {
-                self.send_final_ping(now, id, roster, rng);
+                self.send_final_ping(now, id, member_table, rng);
             } else {
-                self.handle_suspicion_timeout(now, id, roster, rng);
+                self.handle_suspicion_timeout(now, id, member_table, rng);
             }
         }
     }
 
     /// Gives a suspect a last chance, by sending it the suspicion to refute (`D10`). Until some member
     /// responds, also pings a random member to test this member's own connectivity.
-    fn send_final_ping(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    fn send_final_ping(&mut self, now: Mono, id: MemberId, member_table: &MemberTable, rng: &mut Rng) {
         let time = self.final_ping_time(id);
         let (answers, has_exited) = (self.answers, self.has_exited(id));
         let phi = self.edges.phi(now, id, &self.config).unwrap_or(0.0);
@@ -419,38 +426,44 @@ impl Detector {
         s.final_pings += 1;
         let unanswered = s.answers == answers;
         let due = now + s.gap;
-        let accusers = vec![Accuser::new(roster.my_id(), phi)];
+        let accusers = vec![Accuser::new(member_table.my_id(), phi)];
         let claim = Claim { accusers, ..s.claim(id) };
         self.suspicions.running.set_due(id, due);
         self.send(id, Message::Claims(vec![claim]));
-        if unanswered && let Some(other) = roster.pick_alive(rng, 1, &[id]).pop() {
+        if unanswered && let Some(other) = member_table.pick_alive(rng, 1, &[id]).pop() {
             let seq = self.requests.push(now, other, RequestKind::Ping);
             self.send(other, Message::Ping { seq, origin: None });
         }
     }
 
     /// Declares a suspect dead after its timeout, unless this member may be isolated (`D10`, `D11`, `D14`).
-    fn handle_suspicion_timeout(&mut self, now: Mono, id: MemberId, roster: &Roster, rng: &mut Rng) {
+    fn handle_suspicion_timeout(
+        &mut self,
+        now: Mono,
+        id: MemberId,
+        member_table: &MemberTable,
+        rng: &mut Rng,
+    ) {
         // Locks rely on a proven exit being certain, so an exit counts as proven only if no liveness
         // connection to the member is still open.
         let has_exit_evidence = self.has_exited(id) && !self.connections.is_open(id);
         let skip_isolation_check = self.is_refusing_newcomer(id);
         let pinging_since = self.suspicions.running.get(&id).and_then(|s| s.pinging_since);
         // A local death would discard the evidence of an exit. Such a suspect waits until the other peers have died.
-        let is_gone = self.suspicions.is_found_gone(id, roster.my_id());
+        let is_gone = self.suspicions.is_found_gone(id, member_table.my_id());
         let dies_locally = !is_gone && now >= self.isolated_at(now, pinging_since.unwrap_or(now));
         let needs_answer = !self.suspicions.one_accuser_suffices || self.is_isolated() && !is_gone;
         let Some(s) = self.suspicions.running.get_mut(&id) else { return };
         if s.answers == self.answers && needs_answer && !skip_isolation_check {
             if dies_locally {
-                self.declare_isolated(now, id, roster, rng);
+                self.declare_isolated(now, id, member_table, rng);
                 return;
             }
             s.final_pings = 0;
             let series = s.gap * FINAL_PINGS;
             let turns = (self.suspicions.running.len() / CONCURRENTLY_PINGED_SUSPECTS) as u32;
             if turns == 0 {
-                self.send_final_ping(now, id, roster, rng);
+                self.send_final_ping(now, id, member_table, rng);
             } else {
                 self.suspicions.running.set_due(id, now + (series * turns).min(FINAL_PING_DELAY_MAX));
             }

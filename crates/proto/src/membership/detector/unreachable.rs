@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Detector;
 use super::contacts::RequestKind;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Message;
 use crate::tables::Timed;
 use crate::time::{Mono, Now};
@@ -37,11 +37,12 @@ impl Detector {
         }
     }
 
-    pub(super) fn run_links(&mut self, now: Mono, roster: &Roster) {
+    pub(super) fn run_links(&mut self, now: Mono, member_table: &MemberTable) {
         while let Some(id) = self.links.next_due(now) {
             // Stop checking a suspect: it may have crashed, so its silence does not prove that the link has
             // failed.
-            let Some(link) = self.links.get_mut(&id).filter(|_| self.running && roster.is_alive(id)) else {
+            let Some(link) = self.links.get_mut(&id).filter(|_| self.running && member_table.is_alive(id))
+            else {
                 self.links.remove(&id);
                 continue;
             };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::{Join, JoinAction, PendingHello, Phase};
 use crate::rng::Rng;
 use crate::shared::member::{Member, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{CLUSTER_IDS_MAX, Cluster, Message};
 use crate::tables::{Recent, remove_and_shrink};
 use crate::time::{Mono, Now};
@@ -107,12 +107,12 @@ impl Join {
 
     /// Builds the CLUSTER message that accompanies a join request to `to`. It lists this cluster's IDs, and
     /// says why the receiver should admit this member even if their cluster IDs differ.
-    pub fn cluster_for_hello(&self, to: SocketAddr, roster: &Roster) -> Message {
+    pub fn cluster_for_hello(&self, to: SocketAddr, member_table: &MemberTable) -> Message {
         let pending = self.pending.get(&to);
         let target = pending.map_or(to, |p| p.target);
         let named = pending.is_some() && self.seeds.is_configured(target);
-        let known = pending.is_some_and(|p| self.knows_responder(to, p, roster));
-        let name = self.name_hash_at(to, roster).unwrap_or(0);
+        let known = pending.is_some_and(|p| self.knows_responder(to, p, member_table));
+        let name = self.name_hash_at(to, member_table).unwrap_or(0);
         Message::Cluster(Cluster { named, known, name, ids: self.identity.ids.clone(), ..Cluster::default() })
     }
 
@@ -129,16 +129,16 @@ impl Join {
         now: Mono,
         at: SocketAddr,
         theirs: &Cluster,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> bool {
-        let mine = roster.hasher().key_hash(roster.me().name().as_bytes());
+        let mine = member_table.hasher().key_hash(member_table.me().name().as_bytes());
         // Neither side has a cluster ID yet, but each has met a member at the other's address.
         let both_new = theirs.ids.is_empty() && self.identity.ids.is_empty() && theirs.name != 0;
         let is_allowed = theirs.named
             || theirs.known
             || theirs.name == mine
             || self.identity.shares_id_with(&theirs.ids)
-            || both_new && self.name_hash_at(at, roster).is_some();
+            || both_new && self.name_hash_at(at, member_table).is_some();
         if is_allowed {
             self.adopt_ids(now, &theirs.ids, Some(at));
         } else {
@@ -147,9 +147,9 @@ impl Join {
         is_allowed
     }
 
-    /// Name hash of the member known at `at`, from the roster or the saved peers.
-    fn name_hash_at(&self, at: SocketAddr, roster: &Roster) -> Option<u64> {
-        let name = roster.name_at(at).map(|name| roster.hasher().key_hash(name.as_bytes()));
+    /// Name hash of the member known at `at`, from the member table or the saved peers.
+    fn name_hash_at(&self, at: SocketAddr, member_table: &MemberTable) -> Option<u64> {
+        let name = member_table.name_at(at).map(|name| member_table.hasher().key_hash(name.as_bytes()));
         name.or_else(|| self.seeds.saved_name_hash_at(at))
     }
 
@@ -161,13 +161,13 @@ impl Join {
         at: SocketAddr,
         by: &Member,
         theirs: &Cluster,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> bool {
         let Some(p) = self.pending.get(&at) else { return true };
         let named = self.seeds.is_configured(p.target);
-        let known = self.knows_responder(at, p, roster);
-        let by = roster.hasher().key_hash(by.name().as_bytes());
-        let there = self.name_hash_at(at, roster);
+        let known = self.knows_responder(at, p, member_table);
+        let by = member_table.hasher().key_hash(by.name().as_bytes());
+        let there = self.name_hash_at(at, member_table);
         let both_new = theirs.ids.is_empty() && self.identity.ids.is_empty() && there.is_some();
         let is_allowed =
             named || known || self.identity.shares_id_with(&theirs.ids) || there == Some(by) || both_new;
@@ -222,14 +222,14 @@ impl Join {
 
     /// Whether the member that responded to the join request `hello` is known to belong to this cluster.
     /// Gossip may have introduced that member since it responded.
-    fn knows_responder(&self, at: SocketAddr, hello: &PendingHello, roster: &Roster) -> bool {
-        hello.by.is_some_and(|by| self.is_cluster_member(at, by, roster))
+    fn knows_responder(&self, at: SocketAddr, hello: &PendingHello, member_table: &MemberTable) -> bool {
+        hello.by.is_some_and(|by| self.is_cluster_member(at, by, member_table))
     }
 
     /// Whether the member `id` at `at` is known to belong, or to have belonged, to this cluster.
-    pub(super) fn is_cluster_member(&self, at: SocketAddr, id: MemberId, roster: &Roster) -> bool {
-        roster.liveness(id).is_some()
-            || roster.is_retired(id)
+    pub(super) fn is_cluster_member(&self, at: SocketAddr, id: MemberId, member_table: &MemberTable) -> bool {
+        member_table.liveness(id).is_some()
+            || member_table.is_retired(id)
             || self.peers.iter().any(|(peer, _)| *peer == id)
             || self.welcomed_by.is_some_and(|by| by.id == id)
             || self.seeds.is_saved_peer(at, id)
@@ -243,11 +243,11 @@ impl Join {
         }
     }
 
-    pub(super) fn handle_identity_timeout(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn handle_identity_timeout(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         if self.identity.generate_at <= now {
             self.identity.generate_at = Mono::FAR;
-            let me = roster.my_id();
-            let smallest = || roster.live_ids().all(|id: MemberId| me <= id);
+            let me = member_table.my_id();
+            let smallest = || member_table.live_ids().all(|id: MemberId| me <= id);
             if !self.identity.ids.is_empty() {
                 // A peer has supplied a cluster ID in the meantime.
             } else if self.identity.generates_as_fallback || smallest() {

@@ -12,7 +12,7 @@ use super::{
 use crate::rng::Rng;
 use crate::shared::config::Seed;
 use crate::shared::member::{Member, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::seeds::SeedFailure;
 use crate::shared::wire::{Cluster, Message};
 use crate::tables::{make_room, remove_and_shrink};
@@ -73,16 +73,16 @@ impl Join {
         now: Now,
         seeds: Vec<Seed>,
         requested_seeds: usize,
-        roster: &Roster,
+        member_table: &MemberTable,
         rng: &mut Rng,
     ) {
         self.seeds.set_pending(false);
         self.seeds.reset_report_backoff(seeds.get(..requested_seeds).unwrap_or(&seeds));
-        let (failures, _) = self.seeds.replace(now.mono, roster.me().address(), seeds);
+        let (failures, _) = self.seeds.replace(now.mono, member_table.me().address(), seeds);
         self.emit_seed_failures(failures);
         self.is_join_call_pending = true;
         self.requested_seeds = requested_seeds;
-        let me = roster.me().address();
+        let me = member_table.me().address();
         match self.phase {
             Phase::Stopped => self.end_join_call(false),
             Phase::PullingMembers | Phase::PullingEntries => {
@@ -91,14 +91,14 @@ impl Join {
             Phase::Idle | Phase::Hello if !self.seeds.has_others(me) => self.bootstrap(),
             Phase::Idle | Phase::Hello => {
                 self.begin_hello(now.mono);
-                self.send_next_hello(now.mono, roster, rng);
+                self.send_next_hello(now.mono, member_table, rng);
             }
             Phase::Bootstrapped | Phase::Joined => {
-                if self.has_addresses_to_find(roster) {
+                if self.has_addresses_to_find(member_table) {
                     self.join_call_deadline = now.mono + self.join_timeout;
-                    self.search_seeds(now.mono, roster, rng);
+                    self.search_seeds(now.mono, member_table, rng);
                 } else {
-                    self.end_join_call(roster.live_count() > 1);
+                    self.end_join_call(member_table.live_count() > 1);
                 }
             }
         }
@@ -106,47 +106,47 @@ impl Join {
 
     /// Joins through the worker that owns this member's configured port (`J10`), and emits
     /// [`JoinAction::Ended`]. The seeds count as unknown until [`Join::start`] or [`Join::refresh`].
-    pub fn start_through_port_owner(&mut self, now: Now, owner: SocketAddr, roster: &Roster) {
+    pub fn start_through_port_owner(&mut self, now: Now, owner: SocketAddr, member_table: &MemberTable) {
         self.seeds.set_port_owner(owner);
         self.seeds.set_pending(true);
         self.is_join_call_pending = true;
         self.begin_hello(now.mono);
         self.bootstrap_at = self.bootstrap_at.max(now.mono + PORT_OWNER_TIMEOUT_MIN);
         self.next_hello_at = now.mono + HELLO_INTERVAL_MIN;
-        self.send_hello_to_seed(now.mono, owner, roster);
+        self.send_hello_to_seed(now.mono, owner, member_table);
     }
 
     /// Replaces the seeds after a new lookup (`J4`), and sends HELLO to a seed address without a live
     /// member. If there is a new address or this member is alone, keeps retrying as during a join. Returns
     /// whether there is a new address.
-    pub fn refresh(&mut self, now: Now, seeds: Vec<Seed>, roster: &Roster, rng: &mut Rng) -> bool {
+    pub fn refresh(&mut self, now: Now, seeds: Vec<Seed>, member_table: &MemberTable, rng: &mut Rng) -> bool {
         let is_first = self.seeds.set_pending(false);
-        let (failures, fresh) = self.seeds.replace(now.mono, roster.me().address(), seeds);
+        let (failures, fresh) = self.seeds.replace(now.mono, member_table.me().address(), seeds);
         self.emit_seed_failures(failures);
         if let Some(unclaimed) = self
             .seeds
-            .pick_unclaimed(roster, Mono(0), rng)
+            .pick_unclaimed(member_table, Mono(0), rng)
             .filter(|_| is_first || self.has_joined_or_bootstrapped())
         {
-            if fresh || roster.live_count() == 1 || self.is_held_by_census() {
-                self.search_seeds(now.mono, roster, rng);
+            if fresh || member_table.live_count() == 1 || self.is_held_by_census() {
+                self.search_seeds(now.mono, member_table, rng);
             } else {
-                self.send_hello_to_seed(now.mono, unclaimed, roster);
+                self.send_hello_to_seed(now.mono, unclaimed, member_table);
             }
         }
         fresh
     }
 
     /// Whether a requested seed has no live member, or this member is alone and has any address to try.
-    pub fn has_addresses_to_find(&self, roster: &Roster) -> bool {
-        !self.seeds.addresses_to_find(roster, self.requested_seeds).is_empty()
+    pub fn has_addresses_to_find(&self, member_table: &MemberTable) -> bool {
+        !self.seeds.addresses_to_find(member_table, self.requested_seeds).is_empty()
     }
 
     /// Sends HELLOs to seed addresses without a live member, for one join timeout.
-    fn search_seeds(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    fn search_seeds(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         (self.search_since, self.search_until) = (now, now + self.join_timeout);
         self.hello_backoff = ALONE_HELLO_BACKOFF.first();
-        self.send_next_hello(now, roster, rng);
+        self.send_next_hello(now, member_table, rng);
     }
 
     /// Signals that the DNS lookup of the seeds is running, and that [`Join::start`] will follow. Postpones
@@ -189,7 +189,13 @@ impl Join {
 
     /// Handles a datagram that this member received from itself, which shows that `from` is one of its own
     /// addresses.
-    pub fn handle_own_datagram(&mut self, now: Now, from: SocketAddr, roster: &Roster, rng: &mut Rng) {
+    pub fn handle_own_datagram(
+        &mut self,
+        now: Now,
+        from: SocketAddr,
+        member_table: &MemberTable,
+        rng: &mut Rng,
+    ) {
         if !self.seeds.mark_own(from) {
             return;
         }
@@ -198,12 +204,12 @@ impl Join {
             self.seeds.record_self(now.mono);
         }
         match self.phase {
-            Phase::Hello if self.seeds.has_others(roster.me().address()) => {
-                self.send_next_hello(now.mono, roster, rng)
+            Phase::Hello if self.seeds.has_others(member_table.me().address()) => {
+                self.send_next_hello(now.mono, member_table, rng)
             }
-            Phase::Hello if roster.live_count() == 1 => self.bootstrap(),
-            Phase::Bootstrapped | Phase::Joined if !self.has_addresses_to_find(roster) => {
-                self.end_join_call(roster.live_count() > 1);
+            Phase::Hello if member_table.live_count() == 1 => self.bootstrap(),
+            Phase::Bootstrapped | Phase::Joined if !self.has_addresses_to_find(member_table) => {
+                self.end_join_call(member_table.live_count() > 1);
             }
             _ => {}
         }
@@ -226,18 +232,18 @@ impl Join {
 
     /// Sends a join request (HELLO) to the next seed, and schedules the following request. If this member has
     /// bootstrapped a cluster and since met other members, it downloads the state from one of them instead.
-    fn send_next_hello(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    fn send_next_hello(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         self.next_hello_at = Mono::FAR;
-        let me = roster.me().address();
+        let me = member_table.me().address();
         if self.is_join_call_pending
             && self.has_joined_or_bootstrapped()
-            && !self.has_addresses_to_find(roster)
+            && !self.has_addresses_to_find(member_table)
         {
             // Gossip has already introduced the members at the seed addresses.
-            self.end_join_call(roster.live_count() > 1);
+            self.end_join_call(member_table.live_count() > 1);
         }
         let attempt = self.phase == Phase::Hello || now < self.search_until;
-        if !attempt && self.phase == Phase::Bootstrapped && self.pull_from_any(now, roster, rng) {
+        if !attempt && self.phase == Phase::Bootstrapped && self.pull_from_any(now, member_table, rng) {
             return;
         }
         if !attempt && self.phase != Phase::Bootstrapped {
@@ -245,17 +251,17 @@ impl Join {
         }
         let to = if self.phase == Phase::Hello {
             let other = |rng: &mut Rng| {
-                let id = *roster.pick_live(rng, 1).first()?;
-                Some(roster.profile(id)?.address)
+                let id = *member_table.pick_live(rng, 1).first()?;
+                Some(member_table.profile(id)?.address)
             };
             self.seeds.pick(me, rng).or_else(|| other(rng))
         } else {
-            self.seeds.pick_unclaimed(roster, self.search_since, rng)
+            self.seeds.pick_unclaimed(member_table, self.search_since, rng)
         };
         if attempt {
             let others = match self.phase {
                 Phase::Hello => self.seeds.has_untried(me, self.hello_since, to),
-                _ => self.seeds.has_untried_unclaimed(roster, self.search_since, to),
+                _ => self.seeds.has_untried_unclaimed(member_table, self.search_since, to),
             };
             self.next_hello_at = now
                 + if others {
@@ -270,7 +276,7 @@ impl Join {
             }
         }
         if let Some(to) = to {
-            self.send_hello_to_seed(now, to, roster);
+            self.send_hello_to_seed(now, to, member_table);
         }
     }
 
@@ -278,9 +284,9 @@ impl Join {
     ///
     /// A seed responds to HELLO at the advertised address, but to PING at the source address. A response to
     /// only the PING therefore shows that the advertised address is unreachable (`J6`).
-    fn send_hello_to_seed(&mut self, now: Mono, to: SocketAddr, roster: &Roster) {
+    fn send_hello_to_seed(&mut self, now: Mono, to: SocketAddr, member_table: &MemberTable) {
         let silent = self.seeds.record_hello_sent(now, to);
-        self.send_hello(now, to, HelloReason::Seed, false, roster);
+        self.send_hello(now, to, HelloReason::Seed, false, member_table);
         if silent {
             self.next_ping = Some((now + DIAGNOSTIC_PING_DELAY, to));
         }
@@ -301,7 +307,7 @@ impl Join {
         to: SocketAddr,
         reason: HelloReason,
         spread: bool,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) {
         let before = self.pending.get(&to);
         let cookie = before.and_then(|p| p.cookie).filter(|(_, at)| now.since(*at) < COOKIE_TTL);
@@ -310,33 +316,33 @@ impl Join {
         self.send_and_track_hello(
             to,
             PendingHello { sent_at: now, reason, spread, answers: 0, cookie, first_echo_at, target, by },
-            roster,
+            member_table,
         );
         if reason == HelloReason::Seed {
             self.ping_possible_alias(to);
         }
     }
 
-    fn send_and_track_hello(&mut self, to: SocketAddr, hello: PendingHello, roster: &Roster) {
+    fn send_and_track_hello(&mut self, to: SocketAddr, hello: PendingHello, member_table: &MemberTable) {
         make_room(&mut self.pending, &to, PENDING_HELLOS_MAX, |hello| hello.sent_at);
-        self.push_hello(to, hello.cookie.map_or(0, |(c, _)| c), hello.spread, roster);
+        self.push_hello(to, hello.cookie.map_or(0, |(c, _)| c), hello.spread, member_table);
         self.pending.insert(to, hello);
     }
 
-    fn push_hello(&mut self, to: SocketAddr, cookie: u64, spread: bool, roster: &Roster) {
+    fn push_hello(&mut self, to: SocketAddr, cookie: u64, spread: bool, member_table: &MemberTable) {
         self.metrics.hellos_sent += 1;
-        let message = Message::Hello { cookie, spread, member: roster.me() };
+        let message = Message::Hello { cookie, spread, member: member_table.me() };
         self.actions.push_back(JoinAction::SendTo { to, message });
     }
 
     /// Builds HELLOs that announce this member's leave to every peer with an unfinished handshake. Those
     /// peers may have just admitted this member, and have no other way to learn of the leave. The HELLOs
     /// carry a higher incarnation, so they override the earlier join request even if they overtake it.
-    pub fn leave_hellos(&self, now: Mono, roster: &Roster) -> Vec<(SocketAddr, Message)> {
+    pub fn leave_hellos(&self, now: Mono, member_table: &MemberTable) -> Vec<(SocketAddr, Message)> {
         let open = self.pending.iter().filter(|(_, p)| now.since(p.sent_at) < HELLO_TTL);
         let farewell = |(to, p): (&SocketAddr, &PendingHello)| {
             let (cookie, _) = p.cookie?;
-            Some((*to, Message::Hello { cookie, spread: p.spread, member: roster.me() }))
+            Some((*to, Message::Hello { cookie, spread: p.spread, member: member_table.me() }))
         };
         open.filter_map(farewell).collect()
     }
@@ -349,9 +355,9 @@ impl Join {
         from: SocketAddr,
         sender: MemberId,
         cookie: u64,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) {
-        if self.phase == Phase::Stopped || sender == roster.my_id() {
+        if self.phase == Phase::Stopped || sender == member_table.my_id() {
             return;
         }
         let now = now.mono;
@@ -359,7 +365,7 @@ impl Join {
             self.bootstrap_at =
                 self.bootstrap_at.max(self.hello_since + self.join_timeout * JOIN_TIMEOUTS_AFTER_CHALLENGE);
         }
-        let alone = self.phase == Phase::Bootstrapped && roster.live_count() == 1;
+        let alone = self.phase == Phase::Bootstrapped && member_table.live_count() == 1;
         if alone && self.backoff_resets > 0 && self.next_hello_at > now + ALONE_HELLO_BACKOFF.first() {
             // A seed is running, so reset the backoff.
             self.backoff_resets -= 1;
@@ -368,7 +374,7 @@ impl Join {
         }
         if let Some(p) = self.pending.get_mut(&from).filter(|p| now.since(p.sent_at) < HELLO_TTL) {
             let is_due = p.cookie.is_some_and(|(_, answered)| now.since(answered) >= READMIT_INTERVAL);
-            let is_retried = roster.is_live(sender) || p.reason == HelloReason::Readmit;
+            let is_retried = member_table.is_live(sender) || p.reason == HelloReason::Readmit;
             if p.answers < CHALLENGE_ANSWERS_MAX || is_due && is_retried {
                 p.answers = CHALLENGE_ANSWERS_MAX.min(p.answers + 1);
                 p.by = Some(sender);
@@ -376,27 +382,29 @@ impl Join {
                 p.first_echo_at.get_or_insert(now);
                 let (target, spread) = (p.target, p.spread);
                 self.seeds.record_challenge(target);
-                self.push_hello(from, cookie, spread, roster);
+                self.push_hello(from, cookie, spread, member_table);
             }
             return;
         }
-        if let Some(address) = roster.profile(sender).map(|p| p.address).filter(|_| roster.is_live(sender)) {
+        if let Some(address) =
+            member_table.profile(sender).map(|p| p.address).filter(|_| member_table.is_live(sender))
+        {
             self.identify_unanswered_seeds(now);
-            self.answer_challenge(now, address, address, HelloReason::Readmit, cookie, sender, roster);
+            self.answer_challenge(now, address, address, HelloReason::Readmit, cookie, sender, member_table);
             // The sender's address in the member table may be outdated, if both members have moved. Also
             // respond to the address that the datagram came from.
             if address != from && now.since(self.mismatch_hello_at) >= super::MISMATCH_HELLO_INTERVAL {
                 self.mismatch_hello_at = now;
-                self.answer_challenge(now, from, from, HelloReason::Readmit, cookie, sender, roster);
+                self.answer_challenge(now, from, from, HelloReason::Readmit, cookie, sender, member_table);
             }
             return;
         }
         // An unknown process has taken over a known member's address, and received a datagram meant for that
         // member.
-        if roster.name_at(from).is_some() && !self.is_other_cluster_at(now, from) {
+        if member_table.name_at(from).is_some() && !self.is_other_cluster_at(now, from) {
             if now.since(self.mismatch_hello_at) >= super::MISMATCH_HELLO_INTERVAL {
                 self.mismatch_hello_at = now;
-                self.answer_challenge(now, from, from, HelloReason::Readmit, cookie, sender, roster);
+                self.answer_challenge(now, from, from, HelloReason::Readmit, cookie, sender, member_table);
             }
             return;
         }
@@ -413,7 +421,7 @@ impl Join {
             p.answers = 1;
             let target = p.target;
             self.seeds.record_challenge(target);
-            self.answer_challenge(now, from, target, HelloReason::Seed, cookie, sender, roster);
+            self.answer_challenge(now, from, target, HelloReason::Seed, cookie, sender, member_table);
         }
     }
 
@@ -426,7 +434,7 @@ impl Join {
         reason: HelloReason,
         cookie: u64,
         by: MemberId,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) {
         let (cookie, by) = (Some((cookie, now)), Some(by));
         let hello = PendingHello {
@@ -439,7 +447,7 @@ impl Join {
             target,
             by,
         };
-        self.send_and_track_hello(to, hello, roster);
+        self.send_and_track_hello(to, hello, member_table);
     }
 
     /// Whether a recent HELLO to `from` is awaiting its response.
@@ -463,19 +471,19 @@ impl Join {
         member: &Member,
         peers: &[(MemberId, SocketAddr)],
         cluster: &Cluster,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> WelcomeVerdict {
         let asked = [from, member.address()].into_iter().find_map(|a| {
             let p = self.pending.get(&a)?;
             (now.mono.since(p.sent_at) < HELLO_TTL).then_some((a, p.reason, p.target))
         });
-        let Some((address, reason, target)) = asked.filter(|_| member.id() != roster.my_id()) else {
+        let Some((address, reason, target)) = asked.filter(|_| member.id() != member_table.my_id()) else {
             return WelcomeVerdict::Ignored;
         };
         if self.phase == Phase::Stopped {
             return WelcomeVerdict::Ignored;
         }
-        if !self.accepts_welcome(now.mono, address, member, cluster, roster) {
+        if !self.accepts_welcome(now.mono, address, member, cluster, member_table) {
             remove_and_shrink(&mut self.pending, &address);
             return WelcomeVerdict::Ignored;
         }
@@ -483,10 +491,10 @@ impl Join {
         match reason {
             HelloReason::Seed => {
                 self.record_seed_welcome(address, target, member.id());
-                let alone = self.phase == Phase::Bootstrapped && roster.live_count() == 1;
+                let alone = self.phase == Phase::Bootstrapped && member_table.live_count() == 1;
                 if self.phase == Phase::Hello || alone {
                     self.own_records_at = now.mono + round_trip.timeout(MEMBER_LIST_TIMEOUT, 3);
-                    self.begin_pull(now.mono, member, true, peers, roster);
+                    self.begin_pull(now.mono, member, true, peers, member_table);
                 }
                 if self.pending.get(&address).is_some_and(|p| p.reason == HelloReason::Seed) {
                     remove_and_shrink(&mut self.pending, &address);
@@ -504,7 +512,7 @@ impl Join {
                 if self.pull.is_none() {
                     return WelcomeVerdict::Readmitted;
                 }
-                self.handle_admitted(now.mono, from, member, round_trip, roster);
+                self.handle_admitted(now.mono, from, member, round_trip, member_table);
                 WelcomeVerdict::Join
             }
             HelloReason::Readmit => {
@@ -515,22 +523,22 @@ impl Join {
     }
 
     /// Sends HELLO to a seed address, unless a live member is known there or a HELLO was just sent (`L17`).
-    pub fn send_hello_if_unseen(&mut self, now: Now, at: SocketAddr, roster: &Roster) {
+    pub fn send_hello_if_unseen(&mut self, now: Now, at: SocketAddr, member_table: &MemberTable) {
         let is_due = self.has_joined_or_bootstrapped()
             && !self.seeds.was_tried_within(at, now.mono, HELLO_INTERVAL_MIN);
-        if is_due && self.seeds.live_at(at, roster).is_none() {
-            self.send_hello_to_seed(now.mono, at, roster);
+        if is_due && self.seeds.live_at(at, member_table).is_none() {
+            self.send_hello_to_seed(now.mono, at, member_table);
         }
     }
 
     /// Sends HELLO to a seed address, so that a process that has restarted there finds this cluster (`L17`).
-    pub fn call_seed(&mut self, now: Mono, to: SocketAddr, roster: &Roster) {
-        self.send_hello(now, to, HelloReason::Seed, false, roster);
+    pub fn call_seed(&mut self, now: Mono, to: SocketAddr, member_table: &MemberTable) {
+        self.send_hello(now, to, HelloReason::Seed, false, member_table);
     }
 
     /// Builds a HELLO that the host sends to the seed `to` from a new port. The response goes to the advertised
     /// address, as always.
-    pub fn hello_for_new_flow(&mut self, now: Mono, to: SocketAddr, roster: &Roster) -> Message {
+    pub fn hello_for_new_flow(&mut self, now: Mono, to: SocketAddr, member_table: &MemberTable) -> Message {
         make_room(&mut self.pending, &to, PENDING_HELLOS_MAX, |hello| hello.sent_at);
         let hello = self.pending.entry(to).or_insert(PendingHello {
             sent_at: now,
@@ -544,7 +552,7 @@ impl Join {
         });
         (hello.sent_at, hello.answers) = (now, 0);
         self.metrics.hellos_sent += 1;
-        Message::Hello { cookie: 0, spread: false, member: roster.me() }
+        Message::Hello { cookie: 0, spread: false, member: member_table.me() }
     }
 
     /// Occasionally sends HELLO to a seed address without a live member, to find members that this one has
@@ -552,18 +560,23 @@ impl Join {
     ///
     /// The probability of sending is 1 for a member that is alone, and otherwise 1/4. It decreases in large
     /// clusters, to keep the cluster's total rate constant.
-    pub fn contact_seed(&mut self, now: Now, roster: &Roster, rng: &mut Rng) -> Option<SocketAddr> {
+    pub fn contact_seed(
+        &mut self,
+        now: Now,
+        member_table: &MemberTable,
+        rng: &mut Rng,
+    ) -> Option<SocketAddr> {
         if !self.has_joined_or_bootstrapped() {
             return None;
         }
-        let to = self.seeds.pick_unclaimed(roster, Mono(0), rng)?;
-        if roster.live_count() > 1
+        let to = self.seeds.pick_unclaimed(member_table, Mono(0), rng)?;
+        if member_table.live_count() > 1
             && !self.is_held_by_census()
-            && !rng.chance((SEED_CONTACTS_PER_PERIOD / roster.live_count() as f64).min(0.25))
+            && !rng.chance((SEED_CONTACTS_PER_PERIOD / member_table.live_count() as f64).min(0.25))
         {
             return None;
         }
-        self.send_hello_to_seed(now.mono, to, roster);
+        self.send_hello_to_seed(now.mono, to, member_table);
         Some(to)
     }
 
@@ -595,7 +608,7 @@ impl Join {
 
     /// Runs the timers that are due: join requests to seeds, download retries, contacts to heartbeat
     /// partners, bootstrapping and the join timeout.
-    pub fn handle_timeout(&mut self, now: Now, roster: &Roster, rng: &mut Rng) {
+    pub fn handle_timeout(&mut self, now: Now, member_table: &MemberTable, rng: &mut Rng) {
         let mono = now.mono;
         match self.phase {
             Phase::Stopped => return,
@@ -603,32 +616,32 @@ impl Join {
             _ => {}
         }
         let timed_out = self.phase == Phase::Hello && self.bootstrap_at <= mono;
-        if timed_out && !self.pull_from_any(mono, roster, rng) {
+        if timed_out && !self.pull_from_any(mono, member_table, rng) {
             self.bootstrap();
         }
         // Report unresponsive seeds before the `JoinEnded` event. Halve the timeout for that, so that seeds
         // first contacted shortly after the join started are reported too.
         let ends = self.is_join_call_pending && self.join_call_deadline <= mono;
         let timeout = if ends { self.join_timeout / 2 } else { self.join_timeout };
-        let failures = self.seeds.take_failures(mono, timeout, roster);
+        let failures = self.seeds.take_failures(mono, timeout, member_table);
         self.emit_seed_failures(failures);
         if ends {
             let joined = !matches!(self.phase, Phase::Idle | Phase::Hello | Phase::Bootstrapped);
             self.end_join_call(joined);
         }
         if self.next_hello_at <= mono {
-            self.send_next_hello(mono, roster, rng);
+            self.send_next_hello(mono, member_table, rng);
         }
         self.ping_seed(mono, rng);
-        self.retry_pull(mono, roster, rng);
+        self.retry_pull(mono, member_table, rng);
         for contact in &mut self.partner_contacts {
             if *contact <= mono {
                 *contact = Mono::FAR;
                 self.actions.push_back(JoinAction::ContactPartners);
             }
         }
-        self.handle_names_timeout(now, roster);
-        self.handle_identity_timeout(mono, roster, rng);
-        self.pull_again_if_incomparable(mono, roster, rng);
+        self.handle_names_timeout(now, member_table);
+        self.handle_identity_timeout(mono, member_table, rng);
+        self.pull_again_if_incomparable(mono, member_table, rng);
     }
 }

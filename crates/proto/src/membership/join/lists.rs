@@ -12,8 +12,8 @@ use super::ready::PULL_RETRY_INTERVAL;
 use super::{HelloReason, Join, JoinAction, PARTNER_CONTACT_COUNT, Phase, PullProgress, SUGGESTED_PEERS_MAX};
 use crate::rng::Rng;
 use crate::shared::member::{Member, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::record::Tree;
-use crate::shared::roster::Roster;
 use crate::shared::wire::{Message, Page};
 use crate::time::{Mono, Now};
 
@@ -49,11 +49,11 @@ impl Join {
         seed: &Member,
         admitted: bool,
         peers: &[(MemberId, SocketAddr)],
-        roster: &Roster,
+        member_table: &MemberTable,
     ) {
         self.phase = Phase::PullingMembers;
         let mine = |&(id, address): &(MemberId, SocketAddr)| {
-            id == roster.my_id() || address == roster.me().address()
+            id == member_table.my_id() || address == member_table.me().address()
         };
         self.peers = peers
             .iter()
@@ -66,38 +66,38 @@ impl Join {
         self.welcomed_by = Some(welcomed);
         let source = self.peers.first().map_or(welcomed, |peer| PullSource::new(*peer, false));
         self.pull = Some(Pull::new(now, Tree::Members, source));
-        self.request_announcement(now, source, roster);
-        self.send_pull(now, roster);
+        self.request_announcement(now, source, member_table);
+        self.send_pull(now, member_table);
     }
 
     /// Asks the peer that serves the download to announce this member to the cluster, unless another peer
     /// already does.
-    fn request_announcement(&mut self, now: Mono, source: PullSource, roster: &Roster) {
+    fn request_announcement(&mut self, now: Mono, source: PullSource, member_table: &MemberTable) {
         if source.admitted && self.pull.as_ref().is_some_and(|p| !p.is_announced) {
-            self.send_hello(now, source.address, HelloReason::Source, true, roster);
+            self.send_hello(now, source.address, HelloReason::Source, true, member_table);
         }
     }
 
     /// Starts downloading the member list from a random known member. This is for a member that was admitted,
     /// but whose WELCOME was lost. Returns false if no other member is known.
-    pub(super) fn pull_from_any(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
-        let other = roster.pick_live(rng, 1).first().and_then(|&id| roster.get(id));
+    pub(super) fn pull_from_any(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) -> bool {
+        let other = member_table.pick_live(rng, 1).first().and_then(|&id| member_table.get(id));
         if let Some(other) = &other {
-            self.begin_pull(now, other, false, &[], roster);
+            self.begin_pull(now, other, false, &[], member_table);
         }
         other.is_some()
     }
 
     /// Requests the next pages of the download. If the serving peer has not admitted this member yet, sends
     /// it a join request (HELLO) instead.
-    fn send_pull(&mut self, now: Mono, roster: &Roster) {
+    fn send_pull(&mut self, now: Mono, member_table: &MemberTable) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.near_search = None;
         let (tree, source, cursor) = (pull.tree, pull.source, pull.cursor);
         let streaming = source.admitted && pull.wants_stream();
         pull.record_pull_sent(now, streaming);
         if !source.admitted {
-            self.send_hello(now, source.address, HelloReason::Source, true, roster);
+            self.send_hello(now, source.address, HelloReason::Source, true, member_table);
             return;
         }
         self.metrics.pulls_sent += 1;
@@ -116,7 +116,7 @@ impl Join {
         from: SocketAddr,
         by: &Member,
         round_trip: RoundTrip,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.is_announced = true;
@@ -137,13 +137,19 @@ impl Join {
         // This WELCOME may answer a repeated HELLO of the first handshake with the seed.
         let seed = self.welcomed_by.filter(|seed| seed.id == by.id());
         pull.source.round_trip = seed.map_or(round_trip, |seed| seed.round_trip.max(round_trip));
-        self.send_pull(now, roster);
+        self.send_pull(now, member_table);
     }
 
     /// Records a downloaded page that arrived by datagram or stream, and requests more pages when needed.
-    pub fn handle_page(&mut self, now: Now, from: MemberId, page: &Page, roster: &Roster) -> PullProgress {
+    pub fn handle_page(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        page: &Page,
+        member_table: &MemberTable,
+    ) -> PullProgress {
         if self.pull.as_ref().is_some_and(|p| p.is_refused(from, page)) {
-            self.handle_pull_declined(now.mono, roster);
+            self.handle_pull_declined(now.mono, member_table);
             return PullProgress::Ignored;
         }
         let is_from_synced = self.is_peer_synced(from);
@@ -156,11 +162,11 @@ impl Join {
         if pull.complete {
             let (tree, source) = (pull.tree, pull.source);
             self.actions.push_back(JoinAction::PullDone { tree });
-            self.finish_pull(now.mono, tree, source, roster);
+            self.finish_pull(now.mono, tree, source, member_table);
             return PullProgress::Complete;
         }
         if request_more {
-            self.send_pull(now.mono, roster);
+            self.send_pull(now.mono, member_table);
         }
         PullProgress::More
     }
@@ -175,7 +181,7 @@ impl Join {
     /// Continues the download from another peer, because the current one is still joining and has nothing to
     /// serve. Tries two other peers, then the seed. If all of them are new, the download is abandoned and
     /// left to anti-entropy.
-    fn handle_pull_declined(&mut self, now: Mono, roster: &Roster) {
+    fn handle_pull_declined(&mut self, now: Mono, member_table: &MemberTable) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.refusals += 1;
         let fit = |id: MemberId| id != pull.source.id && !pull.tried.contains(&id);
@@ -184,26 +190,26 @@ impl Join {
         match peer.or_else(|| self.welcomed_by.filter(|s| fit(s.id))) {
             Some(next) => {
                 pull.change_source(next);
-                self.resend_pull(now, roster);
+                self.resend_pull(now, member_table);
             }
             None => {
                 let source = (pull.tree == Tree::Entries && pull.is_empty()).then_some(pull.source.id);
-                self.abandon_pull(now, roster);
+                self.abandon_pull(now, member_table);
                 self.actions.extend(source.map(|source| JoinAction::NoEntries { source }));
             }
         }
     }
 
-    fn abandon_pull(&mut self, now: Mono, roster: &Roster) {
+    fn abandon_pull(&mut self, now: Mono, member_table: &MemberTable) {
         let Some(pull) = self.pull.as_ref() else { return };
         self.metrics.pulls_given_up += 1;
         let (tree, source) = (pull.tree, pull.source);
-        self.finish_pull(now, tree, source, roster);
+        self.finish_pull(now, tree, source, member_table);
     }
 
     /// Takes the next step of the join after a download has completed or been abandoned. The member list is
     /// followed by the entries, and the entries finish the join.
-    fn finish_pull(&mut self, now: Mono, tree: Tree, source: PullSource, roster: &Roster) {
+    fn finish_pull(&mut self, now: Mono, tree: Tree, source: PullSource, member_table: &MemberTable) {
         let pull = self.pull.take();
         let (is_complete, is_announced) =
             pull.as_ref().map_or((false, false), |p| (p.complete, p.is_announced));
@@ -220,10 +226,10 @@ impl Join {
                 let pull = self.pull.insert(Pull::new(now, Tree::Entries, source));
                 pull.is_announced = is_announced;
                 // A slow source on this machine is busy rather than far.
-                if source.round_trip.is_far() && source.address.ip() != roster.me().address().ip() {
+                if source.round_trip.is_far() && source.address.ip() != member_table.me().address().ip() {
                     (pull.near_search, pull.retry_at) = (Some(NearSearch::Due), now);
                 } else {
-                    self.send_pull(now, roster);
+                    self.send_pull(now, member_table);
                 }
             }
             Tree::Entries => {
@@ -248,11 +254,11 @@ impl Join {
     }
 
     /// Downloads all entries from `from`, for a member that has joined without them.
-    pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, roster: &Roster) {
-        if let Some(profile) = roster.profile(from).filter(|_| self.pull.is_none()) {
+    pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, member_table: &MemberTable) {
+        if let Some(profile) = member_table.profile(from).filter(|_| self.pull.is_none()) {
             let source = PullSource::new((profile.id, profile.address), true);
             self.pull.insert(Pull::new(now, Tree::Entries, source)).is_announced = true;
-            self.send_pull(now, roster);
+            self.send_pull(now, member_table);
         }
     }
 
@@ -291,17 +297,17 @@ impl Join {
     }
 
     /// Retries a download request that has timed out, switching to another peer if necessary.
-    pub(super) fn retry_pull(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn retry_pull(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         let Some(pull) = self.pull.as_mut().filter(|p| p.retry_at <= now) else { return };
         if pull.near_search.is_some() {
-            return self.advance_near_search(now, roster, rng);
+            return self.advance_near_search(now, member_table, rng);
         }
         self.metrics.pulls_repeated += 1;
         pull.tries += 1;
         pull.tries_total += 1;
         let tries_max = if pull.tree == Tree::Members { MEMBER_PULL_TRIES_MAX } else { ENTRY_PULL_TRIES_MAX };
         if pull.tries_total >= tries_max {
-            self.abandon_pull(now, roster);
+            self.abandon_pull(now, member_table);
             return;
         }
         // A peer that ignores the join request may be dead. Ask another peer as well; the download uses the
@@ -312,8 +318,8 @@ impl Join {
             let fallback = self.welcomed_by.filter(|s| fit(s.id));
             let peer = self.peers.iter().find(|p| fit(p.0)).copied();
             let peer = peer.or_else(|| {
-                let id = *roster.pick(rng, 1, fit).first()?;
-                Some((id, roster.profile(id)?.address))
+                let id = *member_table.pick(rng, 1, fit).first()?;
+                Some((id, member_table.profile(id)?.address))
             });
             let peer = peer.map(|peer| PullSource::new(peer, false));
             let next = if silent && pull.tries_total >= SILENT_SOURCES_MAX {
@@ -324,17 +330,17 @@ impl Join {
             let same = PullSource { stream_failed: false, ..pull.source };
             let next = next.unwrap_or(same);
             pull.change_source(next);
-            self.request_announcement(now, next, roster);
+            self.request_announcement(now, next, member_table);
         }
-        self.resend_pull(now, roster);
+        self.resend_pull(now, member_table);
     }
 
     /// Resends the download request. If the serving peer is no longer live, sends a join request (HELLO)
     /// instead, because a new process at its address must admit this member first.
-    pub(super) fn resend_pull(&mut self, now: Mono, roster: &Roster) {
+    pub(super) fn resend_pull(&mut self, now: Mono, member_table: &MemberTable) {
         if let Some(pull) = self.pull.as_mut() {
-            pull.source.admitted &= roster.is_live(pull.source.id);
+            pull.source.admitted &= member_table.is_live(pull.source.id);
         }
-        self.send_pull(now, roster);
+        self.send_pull(now, member_table);
     }
 }

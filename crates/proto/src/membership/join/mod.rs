@@ -26,9 +26,9 @@ use crate::rng::Rng;
 use crate::shared::budget::DATAGRAM_OVERHEAD;
 use crate::shared::config::{Config, RepairRule, SeedError};
 use crate::shared::member::{Claim, Generation, Member, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::metrics::JoinMetrics;
 use crate::shared::record::Tree;
-use crate::shared::roster::Roster;
 use crate::shared::seeds::{SeedFailure, Seeds};
 use crate::shared::wire::{Cluster, HEADER_BYTES, Message, Page, message_bytes};
 use crate::time::{Mono, Now};
@@ -355,7 +355,7 @@ impl Join {
         self.phase
     }
 
-    /// Marks this member as joined and synced, for simulations that fill the roster themselves.
+    /// Marks this member as joined and synced, for simulations that fill the member table themselves.
     pub fn adopted(&mut self) {
         self.phase = Phase::Joined;
         self.readiness.adopt();
@@ -389,8 +389,8 @@ impl Join {
     }
 
     /// Seed addresses that do not respond, excluding this member's own.
-    pub fn silent_seeds(&self, roster: &Roster) -> Vec<SocketAddr> {
-        self.seeds.silent_addresses(roster.me().address())
+    pub fn silent_seeds(&self, member_table: &MemberTable) -> Vec<SocketAddr> {
+        self.seeds.silent_addresses(member_table.me().address())
     }
 
     /// Seeds that failed to resolve, each with its error.
@@ -436,10 +436,13 @@ impl Join {
         spread: bool,
         member: &Member,
         cluster: Option<&Cluster>,
-        roster: &Roster,
+        member_table: &MemberTable,
         rng: &mut Rng,
     ) -> HelloVerdict {
-        if self.phase == Phase::Stopped || member.id() == roster.my_id() || member.id() == MemberId::NONE {
+        if self.phase == Phase::Stopped
+            || member.id() == member_table.my_id()
+            || member.id() == MemberId::NONE
+        {
             return HelloVerdict::Drop;
         }
         if !self.cookies.check(now.mono, cookie, member.address(), member.id()) {
@@ -450,16 +453,17 @@ impl Join {
         // A HELLO without cluster IDs is not a join request. It only checks whether a member is listening
         // here.
         let Some(cluster) = cluster else { return HelloVerdict::Drop };
-        if !self.admits_joiner(now.mono, member.address(), cluster, roster) {
+        if !self.admits_joiner(now.mono, member.address(), cluster, member_table) {
             let ids = self.cluster_ids().to_vec();
             let message = Message::Cluster(Cluster { refused: true, ids, ..Cluster::default() });
             return HelloVerdict::Reply { message };
         }
-        let Some(owner) = roster.by_name(member.name()).filter(|owner| owner.id() != member.id()) else {
+        let Some(owner) = member_table.by_name(member.name()).filter(|owner| owner.id() != member.id())
+        else {
             return HelloVerdict::Accept { spread };
         };
         let instance = |m: &Member| (m.profile.generation, m.id());
-        if owner.id() == roster.my_id() || instance(member) < instance(&owner) {
+        if owner.id() == member_table.my_id() || instance(member) < instance(&owner) {
             return HelloVerdict::Reply { message: names::name_taken_message(&owner) };
         }
         if owner.liveness.is_live() && owner.address() != member.address() {
@@ -477,14 +481,14 @@ impl Join {
         now: Now,
         to: MemberId,
         state_bytes: usize,
-        roster: &Roster,
+        member_table: &MemberTable,
         rng: &mut Rng,
     ) -> Option<Message> {
-        let member = roster.me();
+        let member = member_table.me();
         if state_bytes > SUGGESTION_REUSE_STATE_BYTES_MAX {
             self.suggestions_left = 0;
         }
-        let peers = self.suggest_peers(now.mono, to, roster, rng);
+        let peers = self.suggest_peers(now.mono, to, member_table, rng);
         let message = Message::Welcome { member, peers };
         let bytes = message_bytes(&message)
             + message_bytes(&self.cluster_ids_message())
@@ -505,19 +509,20 @@ impl Join {
         &mut self,
         now: Mono,
         to: MemberId,
-        roster: &Roster,
+        member_table: &MemberTable,
         rng: &mut Rng,
     ) -> Vec<(MemberId, SocketAddr)> {
         let is_old = self.suggested_until <= now || self.suggestions_left == 0;
-        if is_old || self.suggested.iter().any(|&id| !roster.is_alive(id)) {
+        if is_old || self.suggested.iter().any(|&id| !member_table.is_alive(id)) {
             // Pick one extra, in case a later joining member is itself on the list.
-            self.suggested = roster.pick(rng, SUGGESTED_PEERS_MAX + 1, |id| id != to && roster.is_alive(id));
+            self.suggested =
+                member_table.pick(rng, SUGGESTED_PEERS_MAX + 1, |id| id != to && member_table.is_alive(id));
             self.suggested_until = now + SUGGESTION_REUSE_PERIOD;
             self.suggestions_left = SUGGESTION_USES_MAX;
         }
         self.suggestions_left -= 1;
         let others = self.suggested.iter().filter(|id| **id != to).take(SUGGESTED_PEERS_MAX);
-        others.filter_map(|&id| Some((id, roster.profile(id)?.address))).collect()
+        others.filter_map(|&id| Some((id, member_table.profile(id)?.address))).collect()
     }
 
     /// Answers a request for the member list that arrived by datagram. Returns up to 8 pages of one datagram
@@ -529,13 +534,13 @@ impl Join {
         tree: Tree,
         cursor: u64,
         allowance_bytes: usize,
-        roster: &Roster,
+        member_table: &MemberTable,
         claim_of: &dyn Fn(MemberId) -> Option<Claim>,
     ) -> Vec<Message> {
         let (mut pages, mut from, mut left) = (Vec::new(), cursor, allowance_bytes);
         while tree == Tree::Members && pages.len() < PAGES_PER_PULL {
             let (page, bytes) =
-                self.member_order.page(now.mono, from, self.payload_bytes_max, roster, claim_of);
+                self.member_order.page(now.mono, from, self.payload_bytes_max, member_table, claim_of);
             let Some(rest) = left.checked_sub(bytes + self.overhead_bytes) else { break };
             left = rest;
             from = page.next;
@@ -556,10 +561,10 @@ impl Join {
         now: Now,
         from: u64,
         bytes_max: usize,
-        roster: &Roster,
+        member_table: &MemberTable,
         claim_of: &dyn Fn(MemberId) -> Option<Claim>,
     ) -> Page {
-        self.member_order.page(now.mono, from, bytes_max, roster, claim_of).0
+        self.member_order.page(now.mono, from, bytes_max, member_table, claim_of).0
     }
 
     pub fn poll_action(&mut self) -> Option<JoinAction> {

@@ -9,7 +9,7 @@ use hearsay_base::RoundTrip;
 use super::{Join, JoinAction, PARTNER_CONTACT_COUNT, Phase};
 use crate::rng::Rng;
 use crate::shared::member::{Generation, Liveness, Member, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Message;
 use crate::time::{Mono, Now};
 
@@ -139,7 +139,7 @@ impl Join {
         self.actions.extend(silent);
     }
 
-    fn query_rival(&mut self, now: Now, roster: &Roster) {
+    fn query_rival(&mut self, now: Now, member_table: &MemberTable) {
         let gap = self.names.attempt_interval();
         let Some(rival) = self.names.rival.as_mut().filter(|o| o.probe.next_at <= now.mono) else { return };
         if rival.probe.attempts_left == 0 {
@@ -150,14 +150,14 @@ impl Join {
         rival.probe.attempts_left -= 1;
         rival.probe.next_at = now.mono + gap;
         let to = rival.record.address();
-        let message = Message::Hello { cookie: 0, spread: false, member: roster.me() };
+        let message = Message::Hello { cookie: 0, spread: false, member: member_table.me() };
         self.metrics.hellos_sent += 1;
         self.actions.push_back(JoinAction::SendTo { to, message });
     }
 
-    pub(super) fn handle_names_timeout(&mut self, now: Now, roster: &Roster) {
+    pub(super) fn handle_names_timeout(&mut self, now: Now, member_table: &MemberTable) {
         self.query_owners(now.mono);
-        self.query_rival(now, roster);
+        self.query_rival(now, member_table);
     }
 
     /// Rejoins with a generation higher than `previous`.
@@ -212,8 +212,14 @@ impl Join {
     /// The newer process normally wins. If the other process is newer, it is probed to see whether it is
     /// still running. If it is older, this member stops only if it has not been admitted yet, and otherwise
     /// tells the other process that the name is taken.
-    pub fn handle_refusal(&mut self, now: Now, from: SocketAddr, record: &Member, roster: &Roster) {
-        let me = roster.me();
+    pub fn handle_refusal(
+        &mut self,
+        now: Now,
+        from: SocketAddr,
+        record: &Member,
+        member_table: &MemberTable,
+    ) {
+        let me = member_table.me();
         let asked = self.has_pending_hello(now, from);
         let mine = record.name() == me.name() && record.id() != me.id();
         let older = (record.profile.generation, record.id()) < (me.profile.generation, me.id());
@@ -230,10 +236,10 @@ impl Join {
                 .push_back(JoinAction::SendTo { to: record.address(), message: name_taken_message(&me) });
         } else if !older && (asked || self.may_probe_unsolicited(now.mono)) {
             // A member that has not been admitted has measured nothing but this handshake.
-            if roster.live_count() == 1 {
+            if member_table.live_count() == 1 {
                 self.names.round_trip = self.handshake_round_trip(now.mono, from);
             }
-            self.handle_name_rival(now, record, roster);
+            self.handle_name_rival(now, record, member_table);
         }
     }
 
@@ -256,12 +262,12 @@ impl Join {
 
     /// Handles the record of a newer process that has this member's name. If that process is known to be
     /// gone, this member rejoins with a higher generation. Otherwise it probes that process (`J2`).
-    pub fn handle_name_rival(&mut self, now: Now, record: &Member, roster: &Roster) {
-        if self.phase == Phase::Stopped || record.id() == roster.my_id() {
+    pub fn handle_name_rival(&mut self, now: Now, record: &Member, member_table: &MemberTable) {
+        if self.phase == Phase::Stopped || record.id() == member_table.my_id() {
             return;
         }
         let gone = matches!(record.liveness, Liveness::Dead | Liveness::Left);
-        if gone || record.address() == roster.me().address() {
+        if gone || record.address() == member_table.me().address() {
             self.rejoin_with_next_generation(now.mono, record.profile.generation);
             return;
         }
@@ -271,6 +277,6 @@ impl Join {
         }
         let probe = Probe { id: record.id(), attempts_left: OWNER_PROBE_ATTEMPTS, next_at: now.mono };
         self.names.rival = Some(NameRival { record: record.clone(), probe });
-        self.query_rival(now, roster);
+        self.query_rival(now, member_table);
     }
 }

@@ -11,7 +11,7 @@ use super::pull::PullSource;
 use super::{HelloReason, Join};
 use crate::rng::Rng;
 use crate::shared::member::{Member, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::Mono;
 
 /// Maximum number of members asked. Half are random. The others have the addresses most similar to this
@@ -35,41 +35,52 @@ fn common_prefix_bits(a: SocketAddr, b: SocketAddr) -> u32 {
 
 impl Join {
     /// Starts the search, or continues with the far source if the search has timed out.
-    pub(super) fn advance_near_search(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn advance_near_search(&mut self, now: Mono, member_table: &MemberTable, rng: &mut Rng) {
         let Some(pull) = self.pull.as_mut() else { return };
         let (source, spread) = (pull.source, !pull.is_announced);
         let seed = self.welcomed_by.map(|seed| seed.id);
         let is_due = pull.near_search.take() == Some(NearSearch::Due);
-        let addresses = if is_due { candidates(source.id, seed, roster, rng) } else { Vec::new() };
+        let addresses = if is_due { candidates(source.id, seed, member_table, rng) } else { Vec::new() };
         if addresses.is_empty() {
             self.metrics.pulls_from_far += 1;
-            return self.resend_pull(now, roster);
+            return self.resend_pull(now, member_table);
         }
         // A handshake takes two round trips, so this admits members at up to half the distance.
         (pull.near_search, pull.retry_at) = (Some(NearSearch::Running), now + source.round_trip.duration());
         for address in addresses {
-            self.send_hello(now, address, HelloReason::Source, spread, roster);
+            self.send_hello(now, address, HelloReason::Source, spread, member_table);
         }
     }
 
     /// Handles the admission by `member`, which has the full state, during a search for a near source.
-    pub fn offer_source(&mut self, now: Mono, member: &Member, round_trip: RoundTrip, roster: &Roster) {
+    pub fn offer_source(
+        &mut self,
+        now: Mono,
+        member: &Member,
+        round_trip: RoundTrip,
+        member_table: &MemberTable,
+    ) {
         let Some(pull) = self.pull.as_mut() else { return };
         let is_nearer = round_trip.duration() <= pull.source.round_trip.duration() / 2;
         if is_nearer && pull.near_search.take().is_some() {
             pull.source = PullSource { round_trip, ..PullSource::new((member.id(), member.address()), true) };
             pull.tries = 0;
             self.metrics.pulls_from_far += u64::from(round_trip.is_far());
-            self.resend_pull(now, roster);
+            self.resend_pull(now, member_table);
         }
     }
 }
 
 /// The addresses to ask. They include the seed that responded first, which is likely to be near.
-fn candidates(source: MemberId, seed: Option<MemberId>, roster: &Roster, rng: &mut Rng) -> Vec<SocketAddr> {
-    let me = roster.me().address();
-    let is_other = |id| id != source && id != roster.my_id() && roster.is_alive(id);
-    let mut others: Vec<_> = roster.live_profiles().filter(|peer| is_other(peer.id)).collect();
+fn candidates(
+    source: MemberId,
+    seed: Option<MemberId>,
+    member_table: &MemberTable,
+    rng: &mut Rng,
+) -> Vec<SocketAddr> {
+    let me = member_table.me().address();
+    let is_other = |id| id != source && id != member_table.my_id() && member_table.is_alive(id);
+    let mut others: Vec<_> = member_table.live_profiles().filter(|peer| is_other(peer.id)).collect();
     others.sort_by_key(|peer| Reverse((Some(peer.id) == seed, common_prefix_bits(me, peer.address))));
     let (similar, rest) = others.split_at(others.len().min(CANDIDATES_MAX / 2));
     let random = rng.distinct(rest.len().min(CANDIDATES_MAX / 2), rest.len());

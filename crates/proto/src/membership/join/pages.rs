@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::shared::member::{Claim, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::record::{Record, Tree};
-use crate::shared::roster::Roster;
 use crate::shared::wire::{Page, claim_bytes, record_bytes};
 use crate::time::Mono;
 
@@ -16,30 +16,30 @@ const REBUILD_INTERVAL: Duration = Duration::from_millis(100);
 /// Bytes of a PAGE message without its records: kind, length, tree, from, next, last, two counts.
 const PAGE_OVERHEAD_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 2 * 3;
 
-/// Cache of the live members sorted by name hash, rebuilt after roster changes.
+/// Cache of the live members sorted by name hash, rebuilt after member table changes.
 #[derive(Default)]
 pub(super) struct SortedMemberCache {
-    roster_changes: Option<u64>,
+    member_table_changes: Option<u64>,
     built_at: Mono,
     order: Vec<(u64, MemberId)>,
 }
 
 impl SortedMemberCache {
-    fn refresh(&mut self, now: Mono, roster: &Roster) {
-        let fresh = self.roster_changes.is_some()
+    fn refresh(&mut self, now: Mono, member_table: &MemberTable) {
+        let fresh = self.member_table_changes.is_some()
             && self.order.len() > EAGER_REBUILD_MEMBERS_MAX
             && now.since(self.built_at) < REBUILD_INTERVAL;
-        if self.roster_changes == Some(roster.changes()) || fresh {
+        if self.member_table_changes == Some(member_table.changes()) || fresh {
             return;
         }
-        self.roster_changes = Some(roster.changes());
+        self.member_table_changes = Some(member_table.changes());
         self.built_at = now;
         self.order.clear();
-        let hasher = roster.hasher();
+        let hasher = member_table.hasher();
         self.order.extend(
-            roster
+            member_table
                 .live_ids()
-                .filter_map(|id| Some((hasher.key_hash(roster.profile(id)?.name.as_bytes()), id))),
+                .filter_map(|id| Some((hasher.key_hash(member_table.profile(id)?.name.as_bytes()), id))),
         );
         self.order.sort_unstable();
     }
@@ -51,10 +51,10 @@ impl SortedMemberCache {
         now: Mono,
         from: u64,
         bytes_max: usize,
-        roster: &Roster,
+        member_table: &MemberTable,
         claim_of: &dyn Fn(MemberId) -> Option<Claim>,
     ) -> (Page, usize) {
-        self.refresh(now, roster);
+        self.refresh(now, member_table);
         let mut page = Page {
             tree: Tree::Members,
             from,
@@ -66,7 +66,7 @@ impl SortedMemberCache {
         let mut bytes = PAGE_OVERHEAD_BYTES;
         let start = self.order.partition_point(|&(key_hash, _)| key_hash < from);
         for &(key_hash, id) in self.order.iter().skip(start) {
-            let Some(member) = roster.get(id).filter(|m| m.liveness.is_live()) else { continue };
+            let Some(member) = member_table.get(id).filter(|m| m.liveness.is_live()) else { continue };
             let claim = claim_of(id);
             let record = Record::Member(member);
             let more = record_bytes(&record) + claim.as_ref().map_or(0, claim_bytes);

@@ -7,7 +7,7 @@ use super::{DATAGRAM_ROWS_MAX, RETENTION, STALL_TIMEOUT, TRIM_DELAY};
 use crate::rng::Rng;
 use crate::shared::entry::Version;
 use crate::shared::member::{Liveness, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{KeyVersion, LogId, LogScope, Message, Required, WANTED_WRITES_MAX, WriteList};
 use crate::tables::Timed;
 use crate::time::Mono;
@@ -37,7 +37,7 @@ const PULLS_MAX: usize = 1 << 16;
 /// What the pulls need of the engine.
 pub struct PullContext<'a> {
     pub now: Mono,
-    pub roster: &'a Roster,
+    pub member_table: &'a MemberTable,
     pub rng: &'a mut Rng,
     pub coordinator: Option<MemberId>,
     /// How long a peer may take to respond.
@@ -83,7 +83,7 @@ impl Pull {
     }
 
     fn gives_up(&self, cx: &PullContext<'_>, member: MemberId) -> bool {
-        let timeout = match cx.roster.liveness(member) {
+        let timeout = match cx.member_table.liveness(member) {
             Some(Liveness::Dead) => DEAD_WRITER_TIMEOUT,
             Some(Liveness::Left) | None => DEPARTED_WRITER_TIMEOUT,
             Some(_) => return false,
@@ -132,7 +132,7 @@ impl Pull {
             self.long_poll_at = cx.now + LONG_LIST_TIMEOUT + cx.response_wait;
         }
         self.poll_at = cx.now + self.retry_interval(cx);
-        let needs_copy = self.has_retried || !cx.roster.is_alive(log.owner);
+        let needs_copy = self.has_retried || !cx.member_table.is_alive(log.owner);
         for to in BTreeSet::from_iter(cx.coordinator.filter(|_| needs_copy).into_iter().chain([log.owner])) {
             cx.outbox.push((to, Message::WritesPoll { is_long, log, after: self.listed, until: self.until }));
         }
@@ -147,8 +147,8 @@ impl Pull {
         }
         for (writer, versions) in wanted {
             let mut sources = BTreeSet::from([writer]);
-            if self.has_retried || !cx.roster.is_alive(writer) {
-                sources.extend(cx.roster.pick_alive(cx.rng, 1, &[writer]));
+            if self.has_retried || !cx.member_table.is_alive(writer) {
+                sources.extend(cx.member_table.pick_alive(cx.rng, 1, &[writer]));
                 sources.extend(cx.coordinator.into_iter().chain([log.owner]));
             }
             let is_stalled = self.tries >= DOUBLINGS_MAX && !self.is_oversized();
@@ -224,7 +224,7 @@ impl Pulls {
     pub fn handle_list(&mut self, cx: &PullContext<'_>, list: &WriteList) -> bool {
         let continues = |pull: &&mut Pull| (list.after..list.until).contains(&pull.listed);
         let Some(pull) = self.running.get_mut(&list.log).filter(continues) else { return false };
-        let (me, mut referred) = (cx.roster.my_id(), Vec::new());
+        let (me, mut referred) = (cx.member_table.my_id(), Vec::new());
         for row in list.rows.iter().filter(|row| row.position > pull.listed && row.member != me) {
             match row.required {
                 Required::Write(write) if (cx.lacks)(write) => {

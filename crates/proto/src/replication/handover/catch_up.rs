@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::target::HandoverTarget;
 use super::{Handover, HandoverEntries, silence_max};
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{GapReport, Message};
 use crate::time::Mono;
 
@@ -71,12 +71,15 @@ impl Handover {
         wait: Duration,
         report: &GapReport,
         voters: &[MemberId],
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> Vec<(MemberId, Message)> {
         let Some(active) = self.active.as_deref_mut() else { return Vec::new() };
         let has_time = active.delays_leave_until.is_some_and(|until| now < until);
         let is_needed = |id: &MemberId| {
-            has_time && self.stale_peers.contains(id) && roster.is_live(*id) && !active.leaving.contains(id)
+            has_time
+                && self.stale_peers.contains(id)
+                && member_table.is_live(*id)
+                && !active.leaving.contains(id)
         };
         let CatchUps { running, tried } = &mut active.catch_ups;
         running.retain(|id, catch_up| is_needed(id) && now < catch_up.target.answered_at + silence_max(wait));

@@ -20,8 +20,8 @@ use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::entry::{Entry, Version};
 use crate::shared::member::{Liveness, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::record::RumorId;
-use crate::shared::roster::Roster;
 use crate::shared::wire::Message;
 use crate::time::{Mono, Now, Second, Stamp};
 
@@ -132,8 +132,8 @@ impl MatchedPeers {
 struct InheritedWrites(BTreeMap<MemberId, Stamp>);
 
 impl InheritedWrites {
-    fn record(&mut self, writer: MemberId, stamp: Stamp, roster: &Roster) {
-        if roster.is_live(writer) {
+    fn record(&mut self, writer: MemberId, stamp: Stamp, member_table: &MemberTable) {
+        if member_table.is_live(writer) {
             let newest = self.0.entry(writer).or_insert(stamp);
             *newest = stamp.max(*newest);
         }
@@ -141,10 +141,15 @@ impl InheritedWrites {
 
     /// Whether this member must hand over the entry with this version when it leaves. Besides its own and
     /// inherited entries, that includes those of writers that are gone, because it may hold the only copy.
-    fn must_hand_over(&self, version: Version, roster: &Roster, entries: &impl HandoverEntries) -> bool {
+    fn must_hand_over(
+        &self,
+        version: Version,
+        member_table: &MemberTable,
+        entries: &impl HandoverEntries,
+    ) -> bool {
         let writer = entries.writer_of(version);
         let is_inherited = self.0.get(&writer).is_some_and(|newest| version.stamp <= *newest);
-        writer == roster.my_id() || !roster.is_live(writer) || is_inherited
+        writer == member_table.my_id() || !member_table.is_live(writer) || is_inherited
     }
 }
 
@@ -177,18 +182,18 @@ impl ActiveHandover {
     fn choose_target(
         &self,
         matches: &MatchedPeers,
-        roster: &Roster,
+        member_table: &MemberTable,
         round_trips: &RoundTrips,
         rng: &mut Rng,
     ) -> Option<MemberId> {
         let may_stay = |id| !self.leaving.contains(&id) && !self.silent.contains(&id);
-        let is_eligible = |id| roster.is_alive(id) && may_stay(id);
+        let is_eligible = |id| member_table.is_alive(id) && may_stay(id);
         let matched = matches.peers.iter().rev().map(|(id, _)| *id).filter(|id| is_eligible(*id));
         matched
             .min_by_key(|id| round_trips.to(*id))
-            .or_else(|| roster.pick(rng, 1, |id| is_eligible(id) && !round_trips.to(id).is_far()).pop())
-            .or_else(|| roster.pick(rng, 1, is_eligible).pop())
-            .or_else(|| roster.pick(rng, 1, may_stay).pop())
+            .or_else(|| member_table.pick(rng, 1, |id| is_eligible(id) && !round_trips.to(id).is_far()).pop())
+            .or_else(|| member_table.pick(rng, 1, is_eligible).pop())
+            .or_else(|| member_table.pick(rng, 1, may_stay).pop())
     }
 }
 
@@ -207,9 +212,9 @@ impl Handover {
     }
 
     /// Starts handing over this member's entries. `timeout` is the time limit of the whole leave.
-    pub fn begin(&mut self, now: Mono, timeout: Duration, roster: &Roster) {
+    pub fn begin(&mut self, now: Mono, timeout: Duration, member_table: &MemberTable) {
         self.active = Some(Box::new(ActiveHandover {
-            mark: roster.hasher().member_rumor(&roster.me().profile),
+            mark: member_table.hasher().member_rumor(&member_table.me().profile),
             target: None,
             catch_ups: CatchUps::default(),
             leaving: BTreeSet::new(),
@@ -261,27 +266,27 @@ impl Handover {
     /// Finishes a running handover, and returns the number of writes that may be lost.
     pub fn finish(
         &mut self,
-        roster: &Roster,
+        member_table: &MemberTable,
         entries: &impl HandoverEntries,
         is_joining: bool,
     ) -> Option<usize> {
         let active = self.active.take()?;
-        let is_own = |version| entries.is_written_by(version, roster.my_id());
+        let is_own = |version| entries.is_written_by(version, member_table.my_id());
         let matters = |id: &RumorId| entries.matters_after_leave(*id);
         Some(match &active.target {
             Some(target) if target.has_confirmed_all() => 0,
             Some(target) => {
-                let stays = |id| roster.is_live(id) && !active.leaving.contains(&id);
+                let stays = |id| member_table.is_live(id) && !active.leaving.contains(&id);
                 let own = entries.ids_from(self.matches.first_missing_second(stays), is_own);
                 // To a partitioned member all peers look dead, but they still have their entries.
-                let is_dead = |id| roster.liveness(id) == Some(Liveness::Dead);
+                let is_dead = |id| member_table.liveness(id) == Some(Liveness::Dead);
                 let from = self.matches.first_missing_second(|id| stays(id) || is_dead(id));
                 let is_inherited = |version| !is_own(version) && !is_dead(entries.writer_of(version));
                 let all = own.chain(entries.ids_from(from, is_inherited));
                 all.filter(|id| target.is_unconfirmed(id)).filter(matters).count()
             }
             // An unreachable cluster may keep running without this member's writes.
-            None if roster.dead() > 0 || is_joining => {
+            None if member_table.dead() > 0 || is_joining => {
                 entries.ids_from(self.matches.first_missing_second(|_| true), is_own).filter(matters).count()
             }
             // This is the last member, so there is no cluster left that could lose the writes.
@@ -309,7 +314,7 @@ impl Handover {
         now: Now,
         entry: &Entry,
         id: RumorId,
-        roster: &Roster,
+        member_table: &MemberTable,
         entries: &impl HandoverEntries,
     ) {
         self.matches.record_entry(now, entry);
@@ -318,7 +323,7 @@ impl Handover {
         }
         if let Some(active) = &mut self.active
             && let Some(target) = &mut active.target
-            && self.inherited.must_hand_over(entry.version, roster, entries)
+            && self.inherited.must_hand_over(entry.version, member_table, entries)
         {
             target.add(now.mono, id);
             active.check_at = active.check_at.min(now.mono + CHECK_INTERVAL);
@@ -366,26 +371,32 @@ impl Handover {
         from: MemberId,
         ids: &[RumorId],
         is_leaving: bool,
-        roster: &Roster,
+        member_table: &MemberTable,
         entries: &impl HandoverEntries,
     ) -> Option<Message> {
-        let is_mark = |id: &RumorId| roster.find_rumor(*id).is_some_and(|member| member.id() == from);
+        let is_mark = |id: &RumorId| member_table.find_rumor(*id).is_some_and(|member| member.id() == from);
         let mark = ids.first().copied().filter(is_mark)?;
         if is_leaving {
             return Some(Message::Busy { tree: None, id: Some(mark) });
         }
-        self.inherited.record(from, Stamp(0), roster);
+        self.inherited.record(from, Stamp(0), member_table);
         for version in ids.iter().flat_map(|id| entries.versions_of(*id)) {
-            self.inherited.record(entries.writer_of(version), version.stamp, roster);
+            self.inherited.record(entries.writer_of(version), version.stamp, member_table);
         }
         None
     }
 
     /// Records that this member confirms an entry that arrived after the peer `to` asked about it. If that
     /// peer is handing over its entries, this member becomes responsible for the entry.
-    pub fn record_confirmed(&mut self, to: MemberId, writer: MemberId, stamp: Stamp, roster: &Roster) {
-        if self.inherited.0.contains_key(&to) || !roster.is_live(to) {
-            self.inherited.record(writer, stamp, roster);
+    pub fn record_confirmed(
+        &mut self,
+        to: MemberId,
+        writer: MemberId,
+        stamp: Stamp,
+        member_table: &MemberTable,
+    ) {
+        if self.inherited.0.contains_key(&to) || !member_table.is_live(to) {
+            self.inherited.record(writer, stamp, member_table);
         }
     }
 
@@ -395,7 +406,7 @@ impl Handover {
         &mut self,
         now: Mono,
         wait: Duration,
-        roster: &Roster,
+        member_table: &MemberTable,
         round_trips: &RoundTrips,
         entries: &impl HandoverEntries,
         rng: &mut Rng,
@@ -404,16 +415,18 @@ impl Handover {
         // anything.
         let Some(active) = self.active.as_deref_mut().filter(|active| now < active.until) else { return };
         let gone = std::mem::take(&mut active.gone);
-        active.target.take_if(|target| !roster.is_live(target.id) || active.leaving.contains(&target.id));
+        active
+            .target
+            .take_if(|target| !member_table.is_live(target.id) || active.leaving.contains(&target.id));
         let is_silent = |target: &HandoverTarget| {
             !target.has_confirmed_all() && target.answered_at + silence_max(wait) <= now
         };
         let mut is_new = false;
         if active.target.as_ref().is_none_or(is_silent) {
             active.silent.extend(active.target.as_ref().map(|target| target.id));
-            let chosen = active.choose_target(&self.matches, roster, round_trips, rng).or_else(|| {
+            let chosen = active.choose_target(&self.matches, member_table, round_trips, rng).or_else(|| {
                 active.silent.clear();
-                active.choose_target(&self.matches, roster, round_trips, rng)
+                active.choose_target(&self.matches, member_table, round_trips, rng)
             });
             match &mut active.target {
                 Some(target) if Some(target.id) == chosen => target.answered_at = now,
@@ -423,7 +436,8 @@ impl Handover {
         if let Some(target) = active.target.as_mut().filter(|_| is_new || !gone.is_empty()) {
             let is_of_gone = |version| gone.iter().any(|id| entries.is_written_by(version, *id));
             let is_due = |version| {
-                self.inherited.must_hand_over(version, roster, entries) && (is_new || is_of_gone(version))
+                self.inherited.must_hand_over(version, member_table, entries)
+                    && (is_new || is_of_gone(version))
             };
             let from = self.matches.first_missing_second(|id| id == target.id);
             entries.ids_from(from, is_due).for_each(|id| target.add(now, id));

@@ -4,8 +4,8 @@
 use std::mem::take;
 
 use crate::shared::member::MemberId;
+use crate::shared::member_table::MemberTable;
 use crate::shared::output::StreamId;
-use crate::shared::roster::Roster;
 use crate::shared::wire::BATCH_BYTES_MAX;
 
 /// This many adjacent members on the ring share a collector, which limits its incoming streams.
@@ -17,10 +17,10 @@ const CANDIDATES_MAX: usize = 3;
 pub const COLLECTOR_BYTES_PER_SECOND_MIN: u64 = 32_000_000;
 
 /// The members that can be this member's collector, in order of preference. They may include this member.
-pub(super) fn candidates(roster: &Roster) -> impl Iterator<Item = MemberId> + '_ {
-    let index = roster.ring_index(roster.my_id()).unwrap_or_else(|index| index);
+pub(super) fn candidates(member_table: &MemberTable) -> impl Iterator<Item = MemberId> + '_ {
+    let index = member_table.ring_index(member_table.my_id()).unwrap_or_else(|index| index);
     let first = index - index % GROUP_MEMBERS;
-    (first..first + CANDIDATES_MAX).filter_map(|index| roster.live_at(index))
+    (first..first + CANDIDATES_MAX).filter_map(|index| member_table.live_at(index))
 }
 
 /// The entries of other writers that wait for this member's next batch. Holds at most one full batch.

@@ -35,9 +35,9 @@ use crate::rng::Rng;
 use crate::shared::budget::{Budget, DATAGRAM_OVERHEAD};
 use crate::shared::config::Config;
 use crate::shared::member::MemberId;
+use crate::shared::member_table::{MemberTable, ring_position};
 use crate::shared::metrics::RumorMetrics;
 use crate::shared::record::{Record, RumorId, Tree};
-use crate::shared::roster::{Roster, ring_position};
 use crate::shared::wire::{HEADER_BYTES, HEADER_RELAYS, Message, RelayGroup, Span, record_message_bytes};
 use crate::time::Mono;
 
@@ -98,7 +98,7 @@ pub struct Datagram {
 pub struct RelayContext<'a> {
     /// This member's id.
     pub me: MemberId,
-    pub roster: &'a Roster,
+    pub member_table: &'a MemberTable,
     /// Returns whether a newer version has replaced a record. The arguments are the record's kind, its ID,
     /// and when it arrived or was written. Replaced records are not sent.
     pub is_replaced: &'a dyn Fn(Tree, RumorId, Mono) -> bool,
@@ -200,9 +200,9 @@ impl Relay {
 
     /// Counts a record that arrived along the relay tree toward [`Relay::records_per_second`], and toward the
     /// cluster's load (`T19`).
-    pub fn count_arrival(&mut self, now: Mono, roster: &Roster) {
+    pub fn count_arrival(&mut self, now: Mono, member_table: &MemberTable) {
         self.pace.arrivals.count(now, 1);
-        self.batches.load.count(now, 1, self.pace.arrivals.per_second(now), roster.live_count());
+        self.batches.load.count(now, 1, self.pace.arrivals.per_second(now), member_table.live_count());
     }
 
     /// Records that this member has dropped entries because it cannot keep up with its socket (`D17`). The
@@ -424,7 +424,7 @@ impl Relay {
             self.announce_joins_at = now + JOIN_ANNOUNCE_INTERVAL;
             for relayed in std::mem::take(&mut self.joining_members) {
                 // The joining member may have died or left meanwhile.
-                if context.roster.is_live(relayed.author()) {
+                if context.member_table.is_live(relayed.author()) {
                     self.send_own_record(now, context, &relayed, rng);
                 }
             }
@@ -459,7 +459,7 @@ impl Relay {
     ) {
         self.queue_id(now, relayed.record.tree(), relayed.id);
         let ring = tree::ring_after(ring_position(context.me));
-        let blocks = tree::blocks(context.roster, context.me, ring, self.width);
+        let blocks = tree::blocks(context.member_table, context.me, ring, self.width);
         if blocks.len() <= 2
             || self.pace.try_spend_direct_allowance(now, (relayed.bytes + self.overhead) * blocks.len())
         {
@@ -473,7 +473,7 @@ impl Relay {
         });
         let spreader = kept.or_else(|| {
             let fit = |id| id != context.me && id != relayed.author() && self.can_forward(now, context, id);
-            let to = context.roster.pick(rng, 1, fit).pop()?;
+            let to = context.member_table.pick(rng, 1, fit).pop()?;
             Some(Spreader { to, bytes_left: BYTES_PER_SPREADER.max(relayed.bytes) })
         });
         match spreader {
@@ -496,9 +496,9 @@ impl Relay {
                 now,
                 context,
                 relayed,
-                &tree::blocks(context.roster, context.me, span, self.width),
+                &tree::blocks(context.member_table, context.me, span, self.width),
             );
-        } else if let Some(id) = tree::member_at(context.roster, span.first)
+        } else if let Some(id) = tree::member_at(context.member_table, span.first)
             // A single position means that the sender cannot reach that member and is asking for help. Skip
             // the member if it does not respond to this member either.
             .filter(|id| *id != context.me && !self.peers.is_silent(now, *id))
@@ -518,7 +518,8 @@ impl Relay {
     ) {
         let author = relayed.author();
         for block in blocks {
-            let mut fit = block.candidates(context.roster).filter(|id| *id != author && *id != context.me);
+            let mut fit =
+                block.candidates(context.member_table).filter(|id| *id != author && *id != context.me);
             let Some(first) = fit.next() else { continue };
             if block.members == 1 {
                 self.send(now, first, RecordCopy::new(relayed, ReceiverTask::Store));
@@ -536,7 +537,7 @@ impl Relay {
     /// Whether a peer can be asked to forward records: it is live, uses the relay tree, and has been
     /// acknowledging datagrams.
     fn can_forward(&self, now: Mono, context: &RelayContext<'_>, id: MemberId) -> bool {
-        context.roster.is_live(id)
+        context.member_table.is_live(id)
             && !self.non_relaying_members.contains(&id)
             && !self.peers.is_silent(now, id)
     }

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::shared::budget::{Budget, Class};
 use crate::shared::member::MemberId;
+use crate::shared::member_table::ring_position;
 use crate::shared::record::{RumorId, Tree};
-use crate::shared::roster::ring_position;
 use crate::shared::wire::{Message, RelayGroup, Span};
 use crate::time::Mono;
 
@@ -94,10 +94,10 @@ impl Relay {
     fn next_on_ring(&self, now: Mono, context: &RelayContext<'_>) -> (Option<MemberId>, Vec<MemberId>) {
         let after = ring_position(context.me)
             .checked_add(1)
-            .map_or(0, |place| context.roster.live_count_below(place));
+            .map_or(0, |place| context.member_table.live_count_below(place));
         let mut skipped = Vec::new();
-        for step in 0..SUCCESSOR_CANDIDATES_MAX.min(context.roster.live_count()) {
-            let Some(id) = context.roster.live_at(after + step).filter(|id| *id != context.me) else {
+        for step in 0..SUCCESSOR_CANDIDATES_MAX.min(context.member_table.live_count()) {
+            let Some(id) = context.member_table.live_at(after + step).filter(|id| *id != context.me) else {
                 break;
             };
             if self.can_forward(now, context, id) {
@@ -172,7 +172,7 @@ impl Relay {
         context: &RelayContext<'_>,
         budget: &mut Budget,
     ) -> Option<Datagram> {
-        if !context.roster.is_live(to) {
+        if !context.member_table.is_live(to) {
             let copies = self.peers.forget_records(to);
             self.queue_takeover(to, copies);
         } else if self.may_send_oldest_id(now, context, to) {

@@ -8,7 +8,7 @@ use super::records::{ReceiverTask, RecordCopy};
 use super::{Relay, RelayContext, tree};
 use crate::rng::Rng;
 use crate::shared::member::MemberId;
-use crate::shared::roster::ring_position;
+use crate::shared::member_table::ring_position;
 use crate::time::Mono;
 
 /// After a record to a peer has timed out this many times, the sender forwards the record in the peer's
@@ -28,7 +28,7 @@ impl Relay {
             self.take_over(now, context, from, &copy);
         }
         while let Some(sent) = self.in_flight.take_expired(now) {
-            let is_live = context.roster.is_live(sent.to);
+            let is_live = context.member_table.is_live(sent.to);
             let mut silent = false;
             if let Some(peer) = self.peers.get_mut(sent.to) {
                 silent = peer.record_timeout(now);
@@ -57,7 +57,7 @@ impl Relay {
         // If the peer is unresponsive, skip the plain retry, because the members that it should forward to
         // are waiting for the record.
         copy.attempts = if silent { ATTEMPTS_BEFORE_HELP.max(copy.attempts + 1) } else { copy.attempts + 1 };
-        let is_live = context.roster.is_live(to);
+        let is_live = context.member_table.is_live(to);
         if is_live && copy.attempts < ATTEMPTS_BEFORE_HELP {
             self.send(now, to, copy);
             return;
@@ -115,7 +115,7 @@ impl Relay {
                 && copy.purpose != ReceiverTask::DeliverTo(ring_position(id))
                 && self.can_forward(now, context, id)
         };
-        if let Some(helper) = context.roster.pick(rng, 1, fit).pop() {
+        if let Some(helper) = context.member_table.pick(rng, 1, fit).pop() {
             self.send(now, helper, copy.clone());
         }
     }
@@ -124,7 +124,7 @@ impl Relay {
     /// would divide it, so that peers that already have the record recognize it as a duplicate (`T8`).
     fn take_over(&mut self, now: Mono, context: &RelayContext<'_>, member: MemberId, copy: &RecordCopy) {
         if let ReceiverTask::Forward(span) = copy.purpose {
-            let blocks = tree::blocks(context.roster, member, span, self.width);
+            let blocks = tree::blocks(context.member_table, member, span, self.width);
             self.send_to_blocks(now, context, &copy.relayed, &blocks);
         }
     }

@@ -31,13 +31,14 @@ fn member(id: MemberId) -> Member {
 const START: Now = Now { mono: Mono(0), wall: Wall(1_000) };
 
 /// The member table of the member `ids[0]`.
-pub(super) fn roster(members: &[MemberId]) -> Roster {
+pub(super) fn member_table(members: &[MemberId]) -> MemberTable {
     let me = member(members[0]);
-    let mut roster = Roster::new(RecordHasher::new("test"), me, 7, 16_384, Duration::from_secs(86_400));
+    let mut member_table =
+        MemberTable::new(RecordHasher::new("test"), me, 7, 16_384, Duration::from_secs(86_400));
     for id in &members[1..] {
-        roster.merge(START, &member(*id));
+        member_table.merge(START, &member(*id));
     }
-    roster
+    member_table
 }
 
 pub(super) fn entry(key: &str, version: u64, writer: MemberId) -> Record {
@@ -52,13 +53,18 @@ pub(super) fn entry(key: &str, version: u64, writer: MemberId) -> Record {
 
 /// Forwards a record from `centre` through a span, and counts each member's copies in `got`. Returns the
 /// depth of the tree.
-fn deliver(roster: &Roster, centre: MemberId, span: Span, got: &mut BTreeMap<MemberId, usize>) -> usize {
+fn deliver(
+    member_table: &MemberTable,
+    centre: MemberId,
+    span: Span,
+    got: &mut BTreeMap<MemberId, usize>,
+) -> usize {
     let mut depth = 0;
-    for block in tree::blocks(roster, centre, span, 3) {
-        let head = block.candidates(roster).next().unwrap();
+    for block in tree::blocks(member_table, centre, span, 3) {
+        let head = block.candidates(member_table).next().unwrap();
         *got.entry(head).or_default() += 1;
         if block.members > 1 {
-            depth = depth.max(deliver(roster, head, block.span, got));
+            depth = depth.max(deliver(member_table, head, block.span, got));
         }
     }
     depth + 1
@@ -68,14 +74,14 @@ fn deliver(roster: &Roster, centre: MemberId, span: Span, got: &mut BTreeMap<Mem
 fn tree_delivers_a_record_to_every_member_exactly_once() {
     for count in (1..60).chain([100, 101, 1000]) {
         let members = ids(count, count as u64);
-        let roster = roster(&members);
+        let member_table = member_table(&members);
         let (mut got, mut peers) = (BTreeMap::new(), BTreeSet::new());
-        let depth = deliver(&roster, members[0], tree::ring_after(ring_position(members[0])), &mut got);
+        let depth = deliver(&member_table, members[0], tree::ring_after(ring_position(members[0])), &mut got);
         assert_eq!((got.len(), got.values().copied().max().unwrap_or(1)), (count - 1, 1), "{count} members");
         assert!(!got.contains_key(&members[0]));
         assert!(depth as f64 <= (count as f64).log(3.0) + 2.0, "{count} members, depth {depth}");
-        for block in tree::blocks(&roster, members[0], tree::ring_after(ring_position(members[0])), 3) {
-            peers.extend(block.candidates(&roster).next());
+        for block in tree::blocks(&member_table, members[0], tree::ring_after(ring_position(members[0])), 3) {
+            peers.extend(block.candidates(&member_table).next());
         }
         assert!(peers.len() as f64 <= 2.0 * (count as f64).log(3.0) + 2.0, "{count}: {}", peers.len());
     }
@@ -84,8 +90,8 @@ fn tree_delivers_a_record_to_every_member_exactly_once() {
 #[test]
 fn spans_leave_no_gap_for_a_member_that_the_sender_does_not_know() {
     let members = ids(100, 1);
-    let roster = roster(&members);
-    let blocks = tree::blocks(&roster, members[0], tree::ring_after(ring_position(members[0])), 3);
+    let member_table = member_table(&members);
+    let blocks = tree::blocks(&member_table, members[0], tree::ring_after(ring_position(members[0])), 3);
     let inside =
         |span: Span, place: u32| place.wrapping_sub(span.first) <= span.last.wrapping_sub(span.first);
     let mut spans: Vec<Span> = blocks.iter().map(|block| block.span).collect();
@@ -101,21 +107,21 @@ fn spans_leave_no_gap_for_a_member_that_the_sender_does_not_know() {
 #[test]
 fn members_compute_the_same_blocks_for_a_span() {
     let members = ids(200, 3);
-    let (mine, theirs) = (roster(&members), {
+    let (mine, theirs) = (member_table(&members), {
         let mut other = members.clone();
         other.swap(0, 7);
-        roster(&other)
+        member_table(&other)
     });
     let span = Span {
         first: ring_position(members[7]).wrapping_sub(1 << 30),
         last: ring_position(members[7]).wrapping_add(1 << 29),
     };
-    let spans = |roster: &Roster| -> Vec<Span> {
-        tree::blocks(roster, members[7], span, 3).iter().map(|block| block.span).collect()
+    let spans = |member_table: &MemberTable| -> Vec<Span> {
+        tree::blocks(member_table, members[7], span, 3).iter().map(|block| block.span).collect()
     };
     assert!(spans(&mine).len() > 4 && spans(&mine) == spans(&theirs));
     // If that member is dead, the others still get one copy each.
-    let mut without = roster(&members);
+    let mut without = member_table(&members);
     without.set_liveness(Mono(1), members[7], Liveness::Dead);
     let mut got = BTreeMap::new();
     deliver(&without, members[7], tree::ring_after(ring_position(members[7])), &mut got);
@@ -126,17 +132,17 @@ fn members_compute_the_same_blocks_for_a_span() {
 fn blocks_tolerate_shared_places_and_empty_spans() {
     let same =
         [MemberId(5), MemberId(1 << 40 | 9), MemberId(2 << 40 | 9), MemberId(3 << 40 | 9), MemberId(77)];
-    let roster = roster(&same);
+    let member_table = member_table(&same);
     for first in [0, 5, 6, 9, 10, 78, u32::MAX] {
         for last in [0, 4, 5, 9, 77, u32::MAX] {
             let span = Span { first, last };
-            let blocks = tree::blocks(&roster, same[0], span, 3);
+            let blocks = tree::blocks(&member_table, same[0], span, 3);
             assert!(blocks.iter().map(|block| block.members).sum::<usize>() <= 5, "{span:?}");
-            tree::member_at(&roster, first);
+            tree::member_at(&member_table, first);
         }
     }
     let mut got = BTreeMap::new();
-    deliver(&roster, same[0], tree::ring_after(5), &mut got);
+    deliver(&member_table, same[0], tree::ring_after(5), &mut got);
     assert_eq!(got.len(), 4);
 }
 
@@ -144,7 +150,7 @@ fn blocks_tolerate_shared_places_and_empty_spans() {
 struct Cluster {
     members: Vec<MemberId>,
     relays: Vec<Relay>,
-    rosters: Vec<Roster>,
+    member_tables: Vec<MemberTable>,
     budgets: Vec<Budget>,
     got: Vec<BTreeSet<RumorId>>,
     /// The record IDs announced to each member.
@@ -163,13 +169,13 @@ struct Cluster {
 impl Cluster {
     fn new(count: usize, config: &Config) -> Cluster {
         let members = ids(count, 11);
-        let rosters = (0..count).map(|me| {
+        let member_tables = (0..count).map(|me| {
             let mut order = members.clone();
             order.swap(0, me);
-            roster(&order)
+            member_table(&order)
         });
         Cluster {
-            rosters: rosters.collect(),
+            member_tables: member_tables.collect(),
             relays: (0..count).map(|_| Relay::new(config)).collect(),
             budgets: (0..count).map(|_| Budget::new(config.datagram_rate(), Mono(0))).collect(),
             got: vec![BTreeSet::new(); count],
@@ -205,7 +211,7 @@ impl Cluster {
         let now = self.now;
         let context = RelayContext {
             me: self.members[site],
-            roster: &self.rosters[site],
+            member_table: &self.member_tables[site],
             is_replaced: &|_, _, _| false,
             own_records_from: Mono(0),
             round_trip: Duration::from_millis(1),

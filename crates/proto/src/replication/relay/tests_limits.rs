@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::in_flight::{IN_FLIGHT_MAX, SentDatagram};
 use super::peers::{PEERS_MAX, QUEUED_IDS_MAX, QUEUED_RECORDS_MAX, RelayPeers};
 use super::records::{ReceiverTask, RecordCopy, RelayRecord};
-use super::tests::{entry, ids, roster};
+use super::tests::{entry, ids, member_table};
 use super::*;
 
 const WRITER: MemberId = MemberId(3);
@@ -26,7 +26,7 @@ fn keep(tag: u32) -> RecordCopy {
 struct TestMember {
     relay: Relay,
     members: Vec<MemberId>,
-    roster: Roster,
+    member_table: MemberTable,
     budget: Budget,
     rng: Rng,
 }
@@ -36,7 +36,7 @@ impl TestMember {
         let members = ids(10, 4);
         TestMember {
             relay: Relay::new(config),
-            roster: roster(&members),
+            member_table: member_table(&members),
             members,
             budget: Budget::new(config.datagram_rate(), Mono(0)),
             rng: Rng::from_number(1),
@@ -50,9 +50,14 @@ impl TestMember {
     /// Whether the oldest pending ID may be sent to `to` at the time `ms`.
     fn may_send_id(&self, to: MemberId, ms: u64) -> bool {
         let (me, round_trip) = (self.members[0], Duration::from_millis(1));
-        let roster = &self.roster;
-        let context =
-            RelayContext { me, roster, is_replaced: &|_, _, _| false, round_trip, own_records_from: Mono(0) };
+        let member_table = &self.member_table;
+        let context = RelayContext {
+            me,
+            member_table,
+            is_replaced: &|_, _, _| false,
+            round_trip,
+            own_records_from: Mono(0),
+        };
         self.relay.may_send_oldest_id(Mono(ms * 1_000_000), &context, to)
     }
 
@@ -60,7 +65,7 @@ impl TestMember {
         let (me, round_trip) = (self.members[0], Duration::from_millis(1));
         let context = RelayContext {
             me,
-            roster: &self.roster,
+            member_table: &self.member_table,
             is_replaced: &|_, _, _| false,
             round_trip,
             own_records_from,

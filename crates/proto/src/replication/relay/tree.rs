@@ -2,7 +2,7 @@
 //! adjacent members, and each block gets one forwarder. These are pure functions of the member table.
 
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Span;
 
 /// To forward a record to a block of adjacent members, at most this many of them are considered as the
@@ -26,7 +26,7 @@ pub(super) struct Block {
 impl Block {
     /// The members that could forward a record to the rest of this block, best first: the middle member, then
     /// outward on alternating sides.
-    pub fn candidates<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
+    pub fn candidates<'a>(&'a self, member_table: &'a MemberTable) -> impl Iterator<Item = MemberId> + 'a {
         let around =
             (1..self.members).flat_map(|step| [self.middle.checked_add(step), self.middle.checked_sub(step)]);
         std::iter::once(Some(self.middle))
@@ -34,7 +34,7 @@ impl Block {
             .flatten()
             .filter(|&at| at < self.members)
             .take(CANDIDATES_MAX)
-            .filter_map(|at| roster.live_at(self.first + at))
+            .filter_map(|at| member_table.live_at(self.first + at))
     }
 }
 
@@ -44,19 +44,19 @@ pub(super) fn ring_after(place: u32) -> Span {
 }
 
 /// The live members whose ring positions lie in `span`, as (index of the first in ring order, count).
-pub(super) fn live_members(roster: &Roster, span: Span) -> (usize, usize) {
-    let n = roster.live_count();
-    let first = roster.live_count_below(span.first);
-    let end = span.last.checked_add(1).map_or(n, |next| roster.live_count_below(next));
+pub(super) fn live_members(member_table: &MemberTable, span: Span) -> (usize, usize) {
+    let n = member_table.live_count();
+    let first = member_table.live_count_below(span.first);
+    let end = span.last.checked_add(1).map_or(n, |next| member_table.live_count_below(next));
     let count = if span.first <= span.last { end.saturating_sub(first) } else { n - first + end };
     (first, count.min(n))
 }
 
 /// The live member at exactly this position on the ring.
-pub(super) fn member_at(roster: &Roster, place: u32) -> Option<MemberId> {
-    match live_members(roster, Span { first: place, last: place }) {
+pub(super) fn member_at(member_table: &MemberTable, place: u32) -> Option<MemberId> {
+    match live_members(member_table, Span { first: place, last: place }) {
         (_, 0) => None,
-        (first, _) => roster.live_at(first),
+        (first, _) => member_table.live_at(first),
     }
 }
 
@@ -86,13 +86,13 @@ fn blocks_on_side(members: usize, largest: usize, width: usize) -> Vec<(usize, u
 ///
 /// Members with the same member list compute the same blocks, so one can take over the forwarding of another
 /// (`T8`).
-pub(super) fn blocks(roster: &Roster, centre: MemberId, span: Span, width: usize) -> Vec<Block> {
-    let n = roster.live_count();
-    let (first, count) = live_members(roster, span);
+pub(super) fn blocks(member_table: &MemberTable, centre: MemberId, span: Span, width: usize) -> Vec<Block> {
+    let n = member_table.live_count();
+    let (first, count) = live_members(member_table, span);
     if count == 0 {
         return Vec::new();
     }
-    let (at, known) = match roster.ring_index(centre) {
+    let (at, known) = match member_table.ring_index(centre) {
         Ok(at) => (at, true),
         Err(at) => (at, false),
     };
@@ -115,7 +115,8 @@ pub(super) fn blocks(roster: &Roster, centre: MemberId, span: Span, width: usize
     // index of the next member to its right.
     let from_left = |distance: usize| (at + n - distance) % n;
     let from_right = |distance: usize| (at + distance - usize::from(!known)) % n;
-    let place = |index: usize| roster.live_at(index).map_or(0, crate::shared::roster::ring_position);
+    let place =
+        |index: usize| member_table.live_at(index).map_or(0, crate::shared::member_table::ring_position);
     let block = |first: usize, members: usize, middle: usize, begins: bool, ends: bool| {
         let (own_first, own_last) = (place(first), place(first + members - 1));
         let next = place(first + members);

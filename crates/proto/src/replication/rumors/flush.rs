@@ -13,7 +13,7 @@ use crate::rng::Rng;
 use crate::shared::budget::{Budget, Class};
 use crate::shared::config::{GossipOptions, Style};
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::Mono;
 
 /// Minimum interval between two sends of new rumors (flushes) from the same queue.
@@ -111,13 +111,19 @@ impl Rumors {
     }
 
     /// Whether new entries go to `peer` without waiting for a gossip round.
-    pub fn flushes_entries_to(&self, peer: MemberId, roster: &Roster) -> bool {
-        self.gossip.flush && self.announces_entries_to(peer, roster)
+    pub fn flushes_entries_to(&self, peer: MemberId, member_table: &MemberTable) -> bool {
+        self.gossip.flush && self.announces_entries_to(peer, member_table)
     }
 
     /// Starts sending a queue's new rumors when they are due, and stops when none are left. Returns whether
     /// there is a datagram to build.
-    pub(super) fn advance_flush(&mut self, tree: usize, now: Mono, roster: &Roster, rng: &mut Rng) -> bool {
+    pub(super) fn advance_flush(
+        &mut self,
+        tree: usize,
+        now: Mono,
+        member_table: &MemberTable,
+        rng: &mut Rng,
+    ) -> bool {
         let waiting = self.hot.has_unsent(tree);
         let payload = self.hot.unsent_record_bytes(tree);
         let state = &mut self.flush_queues[tree];
@@ -138,8 +144,8 @@ impl Rumors {
             state.stalled = false;
             state.due = Mono::FAR;
             state.striped = payload > STRIPE_THRESHOLD_DATAGRAMS * self.max_payload;
-            let mut peers = flush_peers(&self.gossip, roster, rng);
-            peers.retain(|id| tree == 0 || self.flushes_entries_to(*id, roster));
+            let mut peers = flush_peers(&self.gossip, member_table, rng);
+            peers.retain(|id| tree == 0 || self.flushes_entries_to(*id, member_table));
             self.flush_queues[tree].peers = peers;
         }
         true
@@ -229,9 +235,9 @@ impl Rumors {
 ///
 /// If the relay tree is enabled, one of the peers is the next member on the ring of member IDs. Every member
 /// follows some other member, so none depends on a random pick or has to wait for the next gossip round.
-fn flush_peers(gossip: &GossipOptions, roster: &Roster, rng: &mut Rng) -> Vec<MemberId> {
-    let mut peers = roster.pick_gossip_targets(rng, gossip.flush_peers);
-    let next = roster.next_on_ring().filter(|next| gossip.has_tree() && !peers.contains(next));
+fn flush_peers(gossip: &GossipOptions, member_table: &MemberTable, rng: &mut Rng) -> Vec<MemberId> {
+    let mut peers = member_table.pick_gossip_targets(rng, gossip.flush_peers);
+    let next = member_table.next_on_ring().filter(|next| gossip.has_tree() && !peers.contains(next));
     if let (Some(next), [_, .., last]) = (next, peers.as_mut_slice()) {
         *last = next;
     }

@@ -30,9 +30,9 @@ use crate::shared::budget::{BACKLOG_DELAY_MAX, Budget, Class, DATAGRAM_OVERHEAD}
 use crate::shared::config::{Config, GossipOptions, Interest, Style};
 use crate::shared::entry::{Entry, Key};
 use crate::shared::member::{Claim, Member, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::metrics::RumorMetrics;
 use crate::shared::record::{Record, RumorId};
-use crate::shared::roster::Roster;
 use crate::shared::wire::{HEADER_BYTES, HOP_COLD, Message, record_message_bytes};
 use crate::time::{Mono, Now};
 
@@ -410,12 +410,12 @@ impl Rumors {
     pub fn poll_datagram(
         &mut self,
         now: Now,
-        roster: &Roster,
+        member_table: &MemberTable,
         budget: &mut Budget,
         rng: &mut Rng,
     ) -> Option<DatagramPayload> {
-        if roster.live_count() != self.live_count {
-            self.live_count = roster.live_count();
+        if member_table.live_count() != self.live_count {
+            self.live_count = member_table.live_count();
             self.spread =
                 SpreadParams::new(self.live_count, self.gossip.flush_peers, PUSHED_COPIES_PER_MEMBER);
             if self.gossip.polls() {
@@ -429,14 +429,14 @@ impl Rumors {
             return Some(datagram);
         }
         if now.mono >= self.tick_due {
-            self.start_tick(now.mono, roster, budget, rng);
+            self.start_tick(now.mono, member_table, budget, rng);
         }
         let [members, entries] = &mut self.flush_queues;
         if entries.is_due(now.mono) {
             members.bring_forward(now.mono);
         }
         for tree in 0..self.flush_queues.len() {
-            if let Some(datagram) = self.poll_queue(tree, now.mono, roster, budget, rng) {
+            if let Some(datagram) = self.poll_queue(tree, now.mono, member_table, budget, rng) {
                 return Some(datagram);
             }
         }
@@ -465,7 +465,7 @@ impl Rumors {
         &mut self,
         tree: usize,
         now: Mono,
-        roster: &Roster,
+        member_table: &MemberTable,
         budget: &mut Budget,
         rng: &mut Rng,
     ) -> Option<DatagramPayload> {
@@ -473,7 +473,7 @@ impl Rumors {
             let mut pending = match self.flush_queues[tree].pending.take() {
                 Some(pending) => pending,
                 None => {
-                    let flush = self.advance_flush(tree, now, roster, rng);
+                    let flush = self.advance_flush(tree, now, member_table, rng);
                     let state = &mut self.flush_queues[tree];
                     // Alternate between sending new rumors and repeating older ones, so that neither starves
                     // the other when bandwidth is short.

@@ -10,13 +10,13 @@ use super::{DatagramPayload, RESPONSE_RESERVE_DATAGRAMS, Rumors};
 use crate::shared::budget::{Budget, Class};
 use crate::shared::config::Style;
 use crate::shared::member::{MemberId, POLLS_RUMORS};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{Message, message_bytes};
 use crate::time::Mono;
 
 /// Whether `peer` polls in its gossip rounds and responds to polls.
-fn polls(peer: MemberId, roster: &Roster) -> bool {
-    roster.profile(peer).is_some_and(|profile| profile.revision & POLLS_RUMORS != 0)
+fn polls(peer: MemberId, member_table: &MemberTable) -> bool {
+    member_table.profile(peer).is_some_and(|profile| profile.revision & POLLS_RUMORS != 0)
 }
 
 impl Rumors {
@@ -29,19 +29,19 @@ impl Rumors {
     }
 
     /// Whether `peer` gets entries or their IDs without polling for them.
-    pub(super) fn announces_entries_to(&self, peer: MemberId, roster: &Roster) -> bool {
-        self.gossip.style != Style::Pull || !polls(peer, roster)
+    pub(super) fn announces_entries_to(&self, peer: MemberId, member_table: &MemberTable) -> bool {
+        self.gossip.style != Style::Pull || !polls(peer, member_table)
     }
 
     /// Polls the targets of the round that is starting. In an exchange with hot entries, the poll waits for
     /// the datagram with their IDs.
-    pub(super) fn poll_round_targets(&mut self, now: Mono, roster: &Roster, budget: &mut Budget) {
+    pub(super) fn poll_round_targets(&mut self, now: Mono, member_table: &MemberTable, budget: &mut Budget) {
         self.is_poll_due = self.gossip.exchanges() && !self.flush_queues[1].tick.is_empty();
         if !self.gossip.polls() || self.is_poll_due {
             return;
         }
         for peer in self.tick_peers[0].clone() {
-            if polls(peer, roster) {
+            if polls(peer, member_table) {
                 self.send_if_affordable(now, peer, vec![Message::RumorPoll], budget);
             }
         }

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::tests_cluster::{at, entry, member, roster};
+use super::tests_cluster::{at, entry, member, member_table};
 use super::*;
 use crate::shared::config::Loss;
 use crate::shared::member::{Accuser, Incarnation, Liveness};
@@ -11,7 +11,7 @@ use crate::shared::wire::{self, Framing, HOP_COLD, message_bytes};
 
 struct Harness {
     rumors: Rumors,
-    roster: Roster,
+    member_table: MemberTable,
     budget: Budget,
     rng: Rng,
     hasher: RecordHasher,
@@ -21,7 +21,7 @@ struct Harness {
 fn harness_with(config: Config, live_count: u64) -> Harness {
     let mut harness = Harness {
         rumors: Rumors::new(&config),
-        roster: roster(0, live_count),
+        member_table: member_table(0, live_count),
         budget: Budget::new(config.datagram_rate(), Mono(0)),
         rng: Rng::from_number(5),
         hasher: RecordHasher::new("test"),
@@ -40,7 +40,7 @@ impl Harness {
     fn poll(&mut self, now: Now) -> Vec<DatagramPayload> {
         let mut sent_datagrams = Vec::new();
         while let Some(datagram) =
-            self.rumors.poll_datagram(now, &self.roster, &mut self.budget, &mut self.rng)
+            self.rumors.poll_datagram(now, &self.member_table, &mut self.budget, &mut self.rng)
         {
             let mut bytes = Vec::new();
             for message in &datagram.messages {

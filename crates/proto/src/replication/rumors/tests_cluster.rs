@@ -30,13 +30,13 @@ pub(super) fn member(number: u64) -> Member {
     }
 }
 
-pub(super) fn roster(me: u64, live_count: u64) -> Roster {
-    let mut roster =
-        Roster::new(RecordHasher::new("test"), member(me), 7, 16_384, Duration::from_secs(86_400));
+pub(super) fn member_table(me: u64, live_count: u64) -> MemberTable {
+    let mut member_table =
+        MemberTable::new(RecordHasher::new("test"), member(me), 7, 16_384, Duration::from_secs(86_400));
     for other in (0..live_count).filter(|&other| other != me) {
-        roster.merge(at(0), &member(other));
+        member_table.merge(at(0), &member(other));
     }
-    roster
+    member_table
 }
 
 pub(super) fn at(micros: u64) -> Now {
@@ -58,7 +58,7 @@ pub(super) fn entry(key: &str, version: u64) -> Arc<Entry> {
 
 struct TestMember {
     rumors: Rumors,
-    roster: Roster,
+    member_table: MemberTable,
     budget: Budget,
     held: BTreeMap<RumorId, Arc<Entry>>,
     members: BTreeMap<MemberId, ()>,
@@ -93,7 +93,7 @@ impl Cluster {
     fn new(n: usize, loss: f64, config: &Config, seed: u64) -> Cluster {
         let site = |me: usize| TestMember {
             rumors: Rumors::new(config),
-            roster: roster(me as u64, n as u64),
+            member_table: member_table(me as u64, n as u64),
             budget: Budget::new(config.datagram_rate(), Mono(0)),
             held: BTreeMap::new(),
             members: BTreeMap::new(),
@@ -125,13 +125,14 @@ impl Cluster {
         let now = self.now;
         loop {
             let s = &mut self.sites[site];
-            let Some(datagram) = s.rumors.poll_datagram(now, &s.roster, &mut s.budget, &mut self.rng) else {
+            let Some(datagram) = s.rumors.poll_datagram(now, &s.member_table, &mut s.budget, &mut self.rng)
+            else {
                 break;
             };
             let bytes: usize = datagram.messages.iter().map(message_bytes).sum();
             assert!(bytes > 0 && bytes <= Config::lan().max_payload(), "{bytes}");
             assert!(!datagram.to.is_empty());
-            let from = s.roster.my_id();
+            let from = s.member_table.my_id();
             for to in datagram.to {
                 let on_wire = (bytes + HEADER_BYTES + 24 + DATAGRAM_OVERHEAD) as u64;
                 self.bytes += on_wire;

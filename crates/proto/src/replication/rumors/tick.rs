@@ -11,7 +11,7 @@ use super::{Rumors, next_tick};
 use crate::rng::Rng;
 use crate::shared::budget::{Budget, Class};
 use crate::shared::config::{Interest, Style};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::Mono;
 
 /// A gossip round skips rumors younger than this, because their first send is still in flight.
@@ -23,15 +23,22 @@ const ROUNDS_MAX: u8 = 64;
 impl Rumors {
     /// Picks the peers and the rumors for a new gossip round. Rumors that the previous round had no bandwidth
     /// for go first.
-    pub(super) fn start_tick(&mut self, now: Mono, roster: &Roster, budget: &mut Budget, rng: &mut Rng) {
+    pub(super) fn start_tick(
+        &mut self,
+        now: Mono,
+        member_table: &MemberTable,
+        budget: &mut Budget,
+        rng: &mut Rng,
+    ) {
         self.tick_number = self.tick_number.wrapping_add(1);
         if self.hot.len() == 0 && !self.gossip.polls() {
             self.tick_due = Mono::FAR;
             return;
         }
         self.tick_due = next_tick(now, self.tick_phase.unwrap_or_default(), self.gossip.interval);
-        let peers = roster.pick_gossip_targets(rng, self.gossip.fanout);
-        let entry_peers = peers.iter().copied().filter(|id| self.announces_entries_to(*id, roster)).collect();
+        let peers = member_table.pick_gossip_targets(rng, self.gossip.fanout);
+        let entry_peers =
+            peers.iter().copied().filter(|id| self.announces_entries_to(*id, member_table)).collect();
         self.tick_peers = [peers, entry_peers];
         for tree in 0..self.flush_queues.len() {
             let mut numbers = self.rumors_for_round(tree, now);
@@ -42,7 +49,7 @@ impl Rumors {
             numbers.reverse();
             self.flush_queues[tree].tick = numbers;
         }
-        self.poll_round_targets(now, roster, budget);
+        self.poll_round_targets(now, member_table, budget);
     }
 
     /// Whether the rumors of this queue travel in pure rounds (`R9`). Claims and member records never do.

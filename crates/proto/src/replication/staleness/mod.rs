@@ -20,7 +20,7 @@ use self::summary::conflict;
 use self::takeover::Takeover;
 use crate::shared::config::Config;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Message;
 use crate::tables::{make_room, remove_and_shrink};
 use crate::time::{Mono, Now, Second, Stamp, Wall};
@@ -153,12 +153,12 @@ impl Staleness {
     }
 
     /// The time up to which this member has all entries of `id`; `None` if they were never synchronized.
-    pub fn last_synced(&self, now: Now, id: MemberId, roster: &Roster) -> Option<Second> {
-        if id == roster.my_id() {
+    pub fn last_synced(&self, now: Now, id: MemberId, member_table: &MemberTable) -> Option<Second> {
+        if id == member_table.my_id() {
             Some(now.wall.second())
         } else if let Some(&t) = self.separated.get(&id) {
             Some(t)
-        } else if !roster.is_live(id) || self.never_synced.contains(&id) {
+        } else if !member_table.is_live(id) || self.never_synced.contains(&id) {
             None
         } else {
             Some(self.last_match)
@@ -171,69 +171,75 @@ impl Staleness {
 
     /// Whether old entries may be exchanged with `id` without the risk of resurrecting deleted values. That
     /// is so if both members were recently synchronized, or have compared their histories.
-    pub fn may_exchange_old(&self, now: Now, id: MemberId, roster: &Roster) -> bool {
+    pub fn may_exchange_old(&self, now: Now, id: MemberId, member_table: &MemberTable) -> bool {
         !self.enabled
             || self.cleared.get(&id).is_some_and(|(until, _)| now.mono <= *until)
-            || self.last_synced(now, id, roster).is_some_and(|t| self.is_within(now, t, self.synced_secs))
+            || self
+                .last_synced(now, id, member_table)
+                .is_some_and(|t| self.is_within(now, t, self.synced_secs))
     }
 
     /// Whether to accept an old entry from `from`. `page` is whether the entry arrived in a download of the
     /// full state.
-    pub fn accepts_old(&self, now: Now, from: MemberId, page: bool, roster: &Roster) -> bool {
+    pub fn accepts_old(&self, now: Now, from: MemberId, page: bool, member_table: &MemberTable) -> bool {
         (page && self.takeover.accepts_old_pages(now.wall.second()))
-            || self.may_exchange_old(now, from, roster)
+            || self.may_exchange_old(now, from, member_table)
     }
 
     /// Records that this member's entries match the peer's as of second `settled`, according to a comparison
     /// or after an anti-entropy session.
-    pub fn handle_match(&mut self, now: Now, peer: MemberId, settled: Second, roster: &Roster) {
+    pub fn handle_match(&mut self, now: Now, peer: MemberId, settled: Second, member_table: &MemberTable) {
         let settled = settled.min(now.wall.second());
         if self.enabled && !self.is_within(now, self.last_match, self.synced_secs) {
-            self.track_all_individually(roster);
+            self.track_all_individually(member_table);
         }
         self.separated.remove(&peer);
         self.never_synced.remove(&peer);
         self.predecessors.remove(&peer);
-        if !roster.is_live(peer) {
+        if !member_table.is_live(peer) {
             // The peer died or left after it sent the response that showed the match.
-            self.track_individually(peer, settled, roster);
+            self.track_individually(peer, settled, member_table);
         }
         self.last_match = self.last_match.max(settled);
         if let Some((_, summary)) = self.cleared.remove(&peer) {
-            self.merge_history(now, &summary, roster);
+            self.merge_history(now, &summary, member_table);
         }
     }
 
     /// Gives each live peer its own last synchronized time, after this member has itself been absent for
     /// long. Some of those peers may be gone by now, so matching one peer no longer implies being
     /// synchronized with all.
-    fn track_all_individually(&mut self, roster: &Roster) {
-        let unsure = roster.live_ids().filter(|id| *id != roster.my_id() && !self.never_synced.contains(id));
+    fn track_all_individually(&mut self, member_table: &MemberTable) {
+        let unsure = member_table
+            .live_ids()
+            .filter(|id| *id != member_table.my_id() && !self.never_synced.contains(id));
         let unsure: Vec<MemberId> = unsure.filter(|id| !self.separated.contains_key(id)).collect();
-        unsure.into_iter().for_each(|id| self.track_individually(id, self.last_match, roster));
+        unsure.into_iter().for_each(|id| self.track_individually(id, self.last_match, member_table));
     }
 
     /// Merges a peer's history into this member's own. Call this only once this member has all of that peer's
     /// entries.
-    fn merge_history(&mut self, now: Now, summary: &HistorySummary, roster: &Roster) {
+    fn merge_history(&mut self, now: Now, summary: &HistorySummary, member_table: &MemberTable) {
         self.began = self.began.min(summary.began);
         self.up = self.up.min(summary.up);
-        for (&id, &t) in summary.table.iter().filter(|(id, _)| **id != roster.my_id()) {
-            if roster.is_live(id) && self.is_within(now, t, self.synced_secs) {
+        for (&id, &t) in summary.table.iter().filter(|(id, _)| **id != member_table.my_id()) {
+            if member_table.is_live(id) && self.is_within(now, t, self.synced_secs) {
                 self.never_synced.remove(&id);
                 self.separated.remove(&id);
             } else if self.separated.get(&id).is_none_or(|own| *own < t)
-                && (!roster.is_live(id) || self.separated.contains_key(&id) || self.never_synced.remove(&id))
+                && (!member_table.is_live(id)
+                    || self.separated.contains_key(&id)
+                    || self.never_synced.remove(&id))
             {
-                self.track_individually(id, t, roster);
+                self.track_individually(id, t, member_table);
             }
         }
     }
 
     /// Gives `id` its own last synchronized time `t`, instead of the time that the live peers share.
-    fn track_individually(&mut self, id: MemberId, t: Second, roster: &Roster) {
+    fn track_individually(&mut self, id: MemberId, t: Second, member_table: &MemberTable) {
         let oldest = make_room(&mut self.separated, &id, INDIVIDUAL_SYNC_TIMES_MAX, |t| *t);
-        if let Some((oldest, _)) = oldest.filter(|(id, _)| roster.is_live(*id)) {
+        if let Some((oldest, _)) = oldest.filter(|(id, _)| member_table.is_live(*id)) {
             self.never_synced.insert(oldest);
         }
         self.separated.insert(id, t);
@@ -256,7 +262,7 @@ impl Staleness {
 
     /// Records that a member died or left. Its last synchronized time is capped at the earliest time at which
     /// it may have gone silent.
-    pub fn handle_gone(&mut self, now: Now, id: MemberId, roster: &Roster) {
+    pub fn handle_gone(&mut self, now: Now, id: MemberId, member_table: &MemberTable) {
         self.pending_requests.remove(&id);
         self.cleared.remove(&id);
         self.takeover.handle_history_lost(id);
@@ -264,7 +270,7 @@ impl Staleness {
             return;
         }
         let before = now.wall.second().minus(self.silence_secs);
-        self.track_individually(id, self.last_match.min(before), roster);
+        self.track_individually(id, self.last_match.min(before), member_table);
     }
 
     /// Records that `successor` has taken the name of `old`, and probably its storage directory. Call it before
@@ -278,7 +284,7 @@ impl Staleness {
         }
     }
 
-    /// Drops the state for an ID that was replaced or removed from the roster.
+    /// Drops the state for an ID that was replaced or removed from the member table.
     pub fn handle_forgotten(&mut self, id: MemberId) {
         self.separated.remove(&id);
         self.never_synced.remove(&id);
@@ -295,7 +301,7 @@ impl Staleness {
 
     /// Records that this member starts downloading all entries from `from`. `old` is whether this member has
     /// old entries or an old history. If not, it discards its own history and will adopt that of `from`.
-    pub fn handle_pull(&mut self, now: Now, from: MemberId, old: bool, roster: &Roster) {
+    pub fn handle_pull(&mut self, now: Now, from: MemberId, old: bool, member_table: &MemberTable) {
         // Drop any history that `from` sent earlier. It may be the empty history from when `from` was itself
         // downloading the state.
         self.postponed.remove(&from);
@@ -305,7 +311,7 @@ impl Staleness {
             self.predecessors.clear();
             self.pending_requests.clear();
             self.cleared.clear();
-            self.never_synced = roster.live_ids().filter(|id| *id != roster.my_id()).collect();
+            self.never_synced = member_table.live_ids().filter(|id| *id != member_table.my_id()).collect();
             self.last_match = now.wall.second();
             self.began = self.began.max(now.wall.second().minus(self.old_secs.saturating_add(1)));
             self.up = now.wall.second();
@@ -342,19 +348,22 @@ impl Staleness {
     }
 
     /// This member and the live peers that were synchronized within half of the tombstone lifetime, with their times.
-    fn side(&self, now: Now, roster: &Roster) -> impl Iterator<Item = (MemberId, Second)> {
-        let live = roster.live_ids().filter_map(move |id| Some((id, self.last_synced(now, id, roster)?)));
+    fn side(&self, now: Now, member_table: &MemberTable) -> impl Iterator<Item = (MemberId, Second)> {
+        let live = member_table
+            .live_ids()
+            .filter_map(move |id| Some((id, self.last_synced(now, id, member_table)?)));
         live.filter(move |(_, t)| self.is_within(now, *t, self.old_secs))
     }
 
     /// Builds the summary of this member's history, for HISTORY messages and storage. If the summary would
     /// exceed a frame, peers that have not been synchronized for half of the tombstone lifetime are omitted
     /// first.
-    pub fn summary(&self, now: Now, roster: &Roster) -> HistorySummary {
+    pub fn summary(&self, now: Now, member_table: &MemberTable) -> HistorySummary {
         let mut table: BTreeMap<MemberId, Second> =
-            self.side(now, roster).take(self.history_rows_max).collect();
-        table.insert(roster.my_id(), now.wall.second());
-        let live = roster.live_ids().filter_map(|id| Some((id, self.last_synced(now, id, roster)?)));
+            self.side(now, member_table).take(self.history_rows_max).collect();
+        table.insert(member_table.my_id(), now.wall.second());
+        let live =
+            member_table.live_ids().filter_map(|id| Some((id, self.last_synced(now, id, member_table)?)));
         // Any room that is left goes to the separated peers first.
         for (id, t) in self.separated.iter().map(|(id, t)| (*id, *t)).chain(live) {
             if table.len() >= self.history_rows_max {
@@ -370,22 +379,22 @@ impl Staleness {
     }
 
     /// The summary to send to `peer`.
-    fn summary_for(&self, now: Now, peer: MemberId, roster: &Roster) -> HistorySummary {
-        let mut summary = self.summary(now, roster);
+    fn summary_for(&self, now: Now, peer: MemberId, member_table: &MemberTable) -> HistorySummary {
+        let mut summary = self.summary(now, member_table);
         summary.table.extend(self.predecessors.get(&peer).copied());
         summary
     }
 
     /// Restores the last synchronized time of each peer, as saved to disk before this member restarted.
-    pub fn restore(&mut self, table: &[(MemberId, Second)], roster: &Roster) {
+    pub fn restore(&mut self, table: &[(MemberId, Second)], member_table: &MemberTable) {
         for &(id, t) in table.iter().take(INDIVIDUAL_SYNC_TIMES_MAX) {
-            self.track_individually(id, t, roster);
+            self.track_individually(id, t, member_table);
         }
     }
 
     /// Builds a request to compare histories with `peer`, which must happen before the two exchange old
     /// entries. Returns `None` while an earlier request is pending.
-    pub fn next_request(&mut self, now: Now, peer: MemberId, roster: &Roster) -> Option<Message> {
+    pub fn next_request(&mut self, now: Now, peer: MemberId, member_table: &MemberTable) -> Option<Message> {
         let unanswered = |request: &SentHistory| request.sent_at + RETRY_DELAY <= now.mono;
         if self.pending_requests.get(&peer).is_some_and(unanswered) {
             self.takeover.handle_history_lost(peer);
@@ -397,8 +406,8 @@ impl Staleness {
         {
             return None;
         }
-        let summary = self.summary_for(now, peer, roster);
-        let message = summary.message(roster.my_id());
+        let summary = self.summary_for(now, peer, member_table);
+        let message = summary.message(member_table.my_id());
         self.record_sent(now, peer);
         self.pending_requests.insert(peer, SentHistory { sent_at: now.mono, summary });
         Some(message)
@@ -424,7 +433,7 @@ impl Staleness {
         now: Now,
         from: MemberId,
         theirs: HistorySummary,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> (Reconciliation, Option<Message>) {
         if !self.enabled {
             return (Reconciliation::Later, None);
@@ -444,19 +453,19 @@ impl Staleness {
         }
         // For a response, reuse the summary that was sent in the request, because both sides must compare the
         // same two summaries.
-        let fresh = || self.summary_for(now, from, roster);
+        let fresh = || self.summary_for(now, from, member_table);
         let mine = request.map_or_else(fresh, |request| request.summary);
-        let reply = answers.then(|| mine.message(roster.my_id()));
+        let reply = answers.then(|| mine.message(member_table.my_id()));
         // A member that has just bootstrapped has an empty history, like one that is still copying a peer's
         // state. The peer will then repeat its request, which must not be mistaken for a response.
         if answers && (!mine.is_in_takeover() || theirs.is_in_takeover()) {
             self.record_sent(now, from);
         }
         if self.takeover.awaits_history(now.wall.second()) {
-            self.adopt_source_history(now, from, &theirs, roster);
+            self.adopt_source_history(now, from, &theirs, member_table);
             return (Reconciliation::Agree, reply);
         }
-        let is_conflict = conflict(roster.my_id(), &mine, from, &theirs, self.old_secs);
+        let is_conflict = conflict(member_table.my_id(), &mine, from, &theirs, self.old_secs);
         if is_conflict {
             self.merge.begin(now.mono);
             self.exchange.poll_soon(now.mono);
@@ -467,17 +476,27 @@ impl Staleness {
 
     /// Takes a peer's history that arrived while this member was copying the state, and can now be compared.
     /// This saves the peer from resending it after [`RETRY_DELAY`].
-    pub fn take_postponed(&mut self, now: Now, roster: &Roster) -> Option<(MemberId, HistorySummary)> {
+    pub fn take_postponed(
+        &mut self,
+        now: Now,
+        member_table: &MemberTable,
+    ) -> Option<(MemberId, HistorySummary)> {
         if self.postponed.is_empty() {
             return None;
         }
-        self.postponed.retain(|id, (at, _)| now.mono < *at + POSTPONE_TIMEOUT && roster.is_live(*id));
+        self.postponed.retain(|id, (at, _)| now.mono < *at + POSTPONE_TIMEOUT && member_table.is_live(*id));
         let from = self.postponed.keys().copied().find(|id| self.history_partner(*id) == *id)?;
         remove_and_shrink(&mut self.postponed, &from).map(|(_, theirs)| (from, theirs))
     }
 
     /// Adopts the history of `source`, the peer from which this member downloads all entries.
-    fn adopt_source_history(&mut self, now: Now, source: MemberId, theirs: &HistorySummary, roster: &Roster) {
+    fn adopt_source_history(
+        &mut self,
+        now: Now,
+        source: MemberId,
+        theirs: &HistorySummary,
+        member_table: &MemberTable,
+    ) {
         self.takeover.handle_history_arrived();
         let newest = theirs.table.iter().filter(|(id, _)| **id != source).map(|(_, t)| *t).max();
         let own = theirs.table.get(&source).copied();
@@ -485,14 +504,14 @@ impl Staleness {
         // Revoke the permissions to exchange old entries, because they were based on this member's empty
         // history.
         self.cleared.clear();
-        self.merge_history(now, theirs, roster);
+        self.merge_history(now, theirs, member_table);
         // `source` has seen only this member's empty history, so it will send another request, which must be
         // answered.
         self.histories_sent.remove(&source);
         // `source` may have been apart from its peers for long, but this member has only just synchronized
         // with `source`. Give it its own, newer time.
         if let Some(own) = own.filter(|own| *own > self.last_match) {
-            self.track_individually(source, own.min(now.wall.second()), roster);
+            self.track_individually(source, own.min(now.wall.second()), member_table);
         }
     }
 

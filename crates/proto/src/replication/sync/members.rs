@@ -1,11 +1,11 @@
-//! The [`Replica`] for the member tree: a view of the roster's current live members.
+//! The [`Replica`] for the member tree: a view of the member table's current live members.
 
 use super::Found;
 use crate::algorithms::merkle::{FANOUT, bucket_range, child_digests};
 use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::member_table::{MemberHashes, MemberTable};
 use crate::shared::record::{Record, RecordHasher, RumorId};
 use crate::shared::replica::{Offer, Replica};
-use crate::shared::roster::{MemberHashes, Roster};
 use crate::shared::wire::ListTag;
 
 #[derive(Clone, Copy, Debug)]
@@ -22,13 +22,13 @@ impl LiveMember {
         ListTag::new(self.key_hash, self.version)
     }
 
-    fn rumor(&self, roster: &Roster) -> Option<RumorId> {
-        roster.profile(self.id).map(|profile| roster.hasher().member_rumor(profile))
+    fn rumor(&self, member_table: &MemberTable) -> Option<RumorId> {
+        member_table.profile(self.id).map(|profile| member_table.hasher().member_rumor(profile))
     }
 
-    fn offer(&self, roster: &Roster) -> Option<Offer> {
-        let claim = Claim::plain(self.id, roster.status(self.id)?.0, Liveness::Alive);
-        Some(Offer { id: self.rumor(roster)?, large: false, claim: Some(claim), written: None })
+    fn offer(&self, member_table: &MemberTable) -> Option<Offer> {
+        let claim = Claim::plain(self.id, member_table.status(self.id)?.0, Liveness::Alive);
+        Some(Offer { id: self.rumor(member_table)?, large: false, claim: Some(claim), written: None })
     }
 }
 
@@ -52,20 +52,17 @@ impl MemberIndex {
         }
     }
 
-    fn build(&mut self, roster: &Roster) {
+    fn build(&mut self, member_table: &MemberTable) {
         self.is_used = true;
-        if self.built == Some(roster.sum()) {
+        if self.built == Some(member_table.sum()) {
             return;
         }
-        let hasher = roster.hasher();
-        self.built = Some(roster.sum());
+        let hasher = member_table.hasher();
+        self.built = Some(member_table.sum());
         self.members.clear();
-        self.members.reserve_exact(roster.live_count());
-        self.members.extend(roster.live_hashes().map(|MemberHashes { id, key_hash, element }| LiveMember {
-            element,
-            key_hash,
-            version: hasher.member_version(element),
-            id,
+        self.members.reserve_exact(member_table.live_count());
+        self.members.extend(member_table.live_hashes().map(|MemberHashes { id, key_hash, element }| {
+            LiveMember { element, key_hash, version: hasher.member_version(element), id }
         }));
         self.members.sort_unstable_by_key(LiveMember::tag);
     }
@@ -78,21 +75,21 @@ impl MemberIndex {
     }
 
     /// A view of the current live members.
-    pub fn view<'a>(&'a mut self, roster: &'a Roster) -> MemberView<'a> {
-        self.build(roster);
-        MemberView { index: self, roster }
+    pub fn view<'a>(&'a mut self, member_table: &'a MemberTable) -> MemberView<'a> {
+        self.build(member_table);
+        MemberView { index: self, member_table }
     }
 
     /// Looks up the live members that a peer requested. If `id` is a rumor ID, the result is the member's
     /// record. If `id` is a version hash from an anti-entropy list, the result is the member's rumor ID and
     /// liveness, so that the peer can decide whether it needs the record (`S6`).
-    pub fn find(&mut self, roster: &Roster, id: RumorId) -> Vec<Found> {
-        self.build(roster);
+    pub fn find(&mut self, member_table: &MemberTable, id: RumorId) -> Vec<Found> {
+        self.build(member_table);
         let members = self.range(id.bucket, id.bucket).iter().filter_map(|live| {
-            if live.rumor(roster) == Some(id) {
-                roster.get(live.id).map(|member| Found::Record(Record::Member(member)))
+            if live.rumor(member_table) == Some(id) {
+                member_table.get(live.id).map(|member| Found::Record(Record::Member(member)))
             } else if live.tag().version == id.tag {
-                live.offer(roster).map(Found::Offer)
+                live.offer(member_table).map(Found::Offer)
             } else {
                 None
             }
@@ -104,7 +101,7 @@ impl MemberIndex {
 /// The live members at one point in time.
 pub struct MemberView<'a> {
     index: &'a MemberIndex,
-    roster: &'a Roster,
+    member_table: &'a MemberTable,
 }
 
 impl Replica for MemberView<'_> {
@@ -113,7 +110,7 @@ impl Replica for MemberView<'_> {
     }
 
     fn digests(&self, salt: u32, level: u8, index: u16) -> Option<[u32; FANOUT]> {
-        child_digests(self.roster.hasher().key(), salt, level, index, |level, index| {
+        child_digests(self.member_table.hasher().key(), salt, level, index, |level, index| {
             let (first, last) = bucket_range(level, index).into_inner();
             self.index.range(first, last).iter().fold(0, |sum, live| sum.wrapping_add(live.element))
         })
@@ -125,6 +122,6 @@ impl Replica for MemberView<'_> {
 
     fn offers(&self, tag: &ListTag, take: &mut dyn FnMut(Offer)) {
         let same = self.index.range(tag.bucket, tag.bucket).iter().filter(|live| live.tag() == *tag);
-        same.filter_map(|live| live.offer(self.roster)).for_each(take);
+        same.filter_map(|live| live.offer(self.member_table)).for_each(take);
     }
 }

@@ -19,10 +19,10 @@ use crate::shared::budget::BACKLOG_DELAY_MAX;
 use crate::shared::bulk::StreamState;
 use crate::shared::config::Config;
 use crate::shared::member::MemberId;
+use crate::shared::member_table::MemberTable;
 use crate::shared::metrics::TransferMetrics;
 use crate::shared::output::StreamId;
 use crate::shared::record::{Record, RumorId, Tree};
-use crate::shared::roster::Roster;
 use crate::shared::wire::{Message, Page};
 use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Now};
@@ -170,9 +170,16 @@ impl Transfer {
     /// Starts downloading all members or entries from the peer at `address`, beginning at the key hash
     /// `cursor`. An unfinished download of the same tree is assumed to have stalled, and its stream is
     /// closed.
-    pub fn pull(&mut self, now: Now, tree: Tree, address: SocketAddr, cursor: u64, roster: &Roster) {
+    pub fn pull(
+        &mut self,
+        now: Now,
+        tree: Tree,
+        address: SocketAddr,
+        cursor: u64,
+        member_table: &MemberTable,
+    ) {
         if let Some(stalled) = remove_and_shrink(&mut self.pulls, &tree) {
-            self.close(now, stalled, roster);
+            self.close(now, stalled, member_table);
         }
         match self.stream_to(now.mono, address) {
             Some(stream) => {
@@ -208,8 +215,8 @@ impl Transfer {
     /// Sends a message to a known peer over a stream, as soon as the bandwidth budget for entries allows.
     /// Emits [`TransferAction::SendFailed`] on failure. Does nothing if the same message is already queued
     /// for that peer.
-    pub fn send(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
-        let address = roster.profile(to).map(|p| p.address);
+    pub fn send(&mut self, now: Now, to: MemberId, message: Message, member_table: &MemberTable) {
+        let address = member_table.profile(to).map(|p| p.address);
         let address = address.filter(|a| !is_application_message(&message) || self.admits_message_to(*a));
         let stream = address.and_then(|a| self.stream_to(now.mono, a));
         match stream.and_then(|id| Some((id, self.streams.get(&id)?))) {
@@ -226,9 +233,9 @@ impl Transfer {
     }
 
     /// Whether half of the send queue to `to` is in use. The rest is for messages that have no other route.
-    pub fn is_crowded(&self, to: MemberId, roster: &Roster) -> bool {
+    pub fn is_crowded(&self, to: MemberId, member_table: &MemberTable) -> bool {
         let stream =
-            roster.profile(to).and_then(|peer| self.streams.get(self.by_address.get(&peer.address)?));
+            member_table.profile(to).and_then(|peer| self.streams.get(self.by_address.get(&peer.address)?));
         stream.is_some_and(|stream| 2 * stream.queue.len() >= QUEUED_MESSAGES_MAX)
     }
 
@@ -248,13 +255,13 @@ impl Transfer {
     ///
     /// Responses wait for bandwidth too, because all members may send a request at the same time. A broken
     /// stream is not reported, because the peer retries.
-    pub fn answer(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
+    pub fn answer(&mut self, now: Now, to: MemberId, message: Message, member_table: &MemberTable) {
         let theirs =
             |s: &Stream| !s.opened_here && s.peer == Some(to) && s.queue.len() < QUEUED_RESPONSES_MAX;
         let requested = self.streams.iter().filter(|(_, s)| theirs(s)).max_by_key(|(_, s)| s.active_at);
         match requested.map(|(stream, _)| *stream) {
             Some(stream) => self.queue(now.mono, stream, QueuedItem::Answer(message)),
-            None => self.send(now, to, message, roster),
+            None => self.send(now, to, message, member_table),
         }
     }
 
@@ -285,9 +292,9 @@ impl Transfer {
 
     /// Sends a short response without waiting for bandwidth. Closes the stream if the peer is not reading its
     /// responses.
-    pub fn reply(&mut self, now: Now, stream: StreamId, message: Message, roster: &Roster) {
+    pub fn reply(&mut self, now: Now, stream: StreamId, message: Message, member_table: &MemberTable) {
         if self.streams.get(&stream).is_some_and(|s| s.queue.len() >= QUEUED_RESPONSES_MAX) {
-            return self.refuse(now, stream, roster);
+            return self.refuse(now, stream, member_table);
         }
         self.queue(now.mono, stream, QueuedItem::Control(message));
     }
@@ -372,7 +379,7 @@ impl Transfer {
     }
 
     /// Handles a closed or broken stream, and fails or reschedules the work that was on it.
-    pub fn handle_closed(&mut self, now: Now, stream: StreamId, roster: &Roster) {
+    pub fn handle_closed(&mut self, now: Now, stream: StreamId, member_table: &MemberTable) {
         let Some(s) = self.remove(stream) else { return };
         self.forward(stream, &[], Some(UpstreamState::Broken));
         self.record_lost_requests(now.mono, s.requested.ids());
@@ -389,33 +396,33 @@ impl Transfer {
                 self.actions.push_back(TransferAction::SendFailed { to, message });
             }
         }
-        self.start_due_fetches(now.mono, roster);
+        self.start_due_fetches(now.mono, member_table);
     }
 
-    fn close(&mut self, now: Now, stream: StreamId, roster: &Roster) {
+    fn close(&mut self, now: Now, stream: StreamId, member_table: &MemberTable) {
         self.actions.push_back(TransferAction::Close { stream });
-        self.handle_closed(now, stream, roster);
+        self.handle_closed(now, stream, member_table);
     }
 
     /// Closes the stream to a peer that was declared dead, so that the records expected from it are requested
     /// from other peers.
-    pub fn handle_dead(&mut self, now: Now, address: SocketAddr, roster: &Roster) {
+    pub fn handle_dead(&mut self, now: Now, address: SocketAddr, member_table: &MemberTable) {
         if let Some(&stream) = self.by_address.get(&address) {
-            self.close(now, stream, roster);
+            self.close(now, stream, member_table);
         }
     }
 
     /// Closes all streams, because this member is taking a new ID and they belong to the old one.
-    pub fn close_all(&mut self, now: Now, roster: &Roster) {
+    pub fn close_all(&mut self, now: Now, member_table: &MemberTable) {
         let all: Vec<StreamId> = self.streams.keys().copied().collect();
-        all.into_iter().for_each(|stream| self.close(now, stream, roster));
+        all.into_iter().for_each(|stream| self.close(now, stream, member_table));
     }
 
     /// Closes a stream whose frame was malformed or came from an unknown member.
-    pub fn refuse(&mut self, now: Now, stream: StreamId, roster: &Roster) {
+    pub fn refuse(&mut self, now: Now, stream: StreamId, member_table: &MemberTable) {
         if self.streams.contains_key(&stream) {
             self.metrics.streams_refused += 1;
-            self.close(now, stream, roster);
+            self.close(now, stream, member_table);
         }
     }
 
@@ -436,14 +443,14 @@ impl Transfer {
 
     /// Fails the requests for records that have timed out. Their stream stays open only if it still delivers
     /// other frames, or has the longer timeout of a state download.
-    fn fail_overdue_requests(&mut self, now: Now, roster: &Roster) {
+    fn fail_overdue_requests(&mut self, now: Now, member_table: &MemberTable) {
         let overdue = self.streams.iter().filter(|(_, s)| s.requested.deadline() <= now.mono);
         let overdue: Vec<StreamId> = overdue.map(|(stream, _)| *stream).collect();
         for stream in overdue {
             let Some(s) = self.streams.get_mut(&stream) else { continue };
             if s.received_at + RECORD_STALL_TIMEOUT <= now.mono && !self.pulls.values().any(|p| *p == stream)
             {
-                self.close(now, stream, roster);
+                self.close(now, stream, member_table);
                 continue;
             }
             let lost = std::mem::take(&mut s.requested);
@@ -464,19 +471,19 @@ impl Transfer {
 
     /// Closes idle and stalled streams, retries missing records, and resumes the streams that were waiting
     /// for bandwidth.
-    pub fn handle_timeout(&mut self, now: Now, roster: &Roster) {
+    pub fn handle_timeout(&mut self, now: Now, member_table: &MemberTable) {
         if self.wake_at <= now.mono {
             self.wake_at = Mono::FAR;
             self.ready.append(&mut self.blocked);
         }
-        self.fail_overdue_requests(now, roster);
+        self.fail_overdue_requests(now, member_table);
         let streams = self.streams.iter();
         let due: Vec<StreamId> = streams
             .filter(|(id, s)| self.stream_timeout_at(**id, s) <= now.mono)
             .map(|(id, _)| *id)
             .collect();
-        due.into_iter().for_each(|stream| self.close(now, stream, roster));
-        self.start_due_fetches(now.mono, roster);
+        due.into_iter().for_each(|stream| self.close(now, stream, member_table));
+        self.start_due_fetches(now.mono, member_table);
     }
 }
 

@@ -6,9 +6,9 @@ use super::{
     TransferAction,
 };
 use crate::shared::member::MemberId;
+use crate::shared::member_table::MemberTable;
 use crate::shared::output::StreamId;
 use crate::shared::record::Record;
-use crate::shared::roster::Roster;
 use crate::shared::wire::{self, Framing, Message, Page};
 use crate::time::Now;
 
@@ -67,7 +67,7 @@ impl Transfer {
         stream: StreamId,
         from: MemberId,
         message: Message,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> Delivered {
         let is_served = |peer| self.reserved.is_none() || self.reserved == peer;
         let served = self.streams.values().filter(|s| is_served(s.peer)).map(|s| s.records_served());
@@ -78,7 +78,7 @@ impl Transfer {
             return Delivered::Nothing;
         };
         if *s.peer.get_or_insert(from) != from {
-            self.refuse(now, stream, roster);
+            self.refuse(now, stream, member_table);
             return Delivered::Nothing;
         }
         (s.active_at, s.received_at) = (now.mono, now.mono);
@@ -111,7 +111,7 @@ impl Transfer {
                 self.ready.insert(stream);
             }
             Message::Record { hop, record } => {
-                let id = roster.hasher().rumor(&record);
+                let id = member_table.hasher().rumor(&record);
                 let skipped = s.requested.take_skipped(id);
                 if let Some(id) = s.requested.take_answered(id, &record) {
                     self.record_lost_requests(now.mono, &skipped);
@@ -122,7 +122,7 @@ impl Transfer {
                         self.metrics.repair_records_received += 1;
                         self.metrics.repair_bytes_received += wire::record_message_bytes(&record) as u64;
                     }
-                    self.start_due_fetches(now.mono, roster);
+                    self.start_due_fetches(now.mono, member_table);
                     return Delivered::Record { hop, record, repair };
                 }
                 self.metrics.dropped += 1;
@@ -140,13 +140,13 @@ impl Transfer {
             }
             Message::Busy { id: Some(id), .. } if s.requested.take_rejected(now.mono, id) => {
                 self.record_failed_fetch(now.mono, id, 1);
-                self.start_due_fetches(now.mono, roster);
+                self.start_due_fetches(now.mono, member_table);
             }
-            Message::Part { last, bytes } => match self.reassemble(stream, last, &bytes, roster) {
-                Ok(Some(message)) => return self.handle_message(now, stream, from, message, roster),
+            Message::Part { last, bytes } => match self.reassemble(stream, last, &bytes, member_table) {
+                Ok(Some(message)) => return self.handle_message(now, stream, from, message, member_table),
                 Ok(None) => {}
                 Err(error) => {
-                    self.refuse(now, stream, roster);
+                    self.refuse(now, stream, member_table);
                     if let PartError::OversizedEntry { wanted_key_hash } = error {
                         return Delivered::OversizedEntry { wanted_key_hash };
                     }
@@ -177,7 +177,7 @@ impl Transfer {
         stream: StreamId,
         last: bool,
         bytes: &[u8],
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> Result<Option<Message>, PartError> {
         let Some(s) = self.streams.get(&stream) else { return Ok(None) };
         let is_application = is_application_kind(s.parts.first().or(bytes.first()));
@@ -192,7 +192,7 @@ impl Transfer {
         if s.parts.len() + bytes.len() > self.parts_bytes_max {
             let is_entry = matches!(kind_name(s.parts.first()), Some("record" | "page" | "writes_record"));
             let wanted_key_hash =
-                wire::peek_writes_record_key(&s.parts).map(|key| roster.hasher().key_hash(key));
+                wire::peek_writes_record_key(&s.parts).map(|key| member_table.hasher().key_hash(key));
             return Err(if is_entry {
                 PartError::OversizedEntry { wanted_key_hash }
             } else {
@@ -222,7 +222,7 @@ impl Transfer {
         let message = wire::decode_message(&whole, &limits, Framing::Frame).ok().flatten();
         let message = message.filter(|m| !matches!(m, Message::Part { .. }));
         match &message {
-            Some(Message::Record { record, .. }) if coming == Some(roster.hasher().rumor(record)) => {
+            Some(Message::Record { record, .. }) if coming == Some(member_table.hasher().rumor(record)) => {
                 self.forward(stream, bytes, None);
             }
             _ => self.forward(stream, &[], Some(UpstreamState::Broken)),

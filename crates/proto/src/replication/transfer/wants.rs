@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::stream::QueuedItem;
 use super::{CONCURRENT_RECORDS_MAX, Transfer, TransferAction};
 use crate::shared::member::{Liveness, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::output::StreamId;
 use crate::shared::record::RumorId;
-use crate::shared::roster::Roster;
 use crate::shared::wire::Message;
 use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Now};
@@ -75,7 +75,14 @@ impl Transfer {
     ///
     /// At most `limits.wants_max` missing records are tracked. Beyond that, records that anti-entropy found
     /// are queued. Records that rumors announced are dropped, and anti-entropy finds them later.
-    pub fn handle_announced(&mut self, now: Now, from: MemberId, id: RumorId, repair: bool, roster: &Roster) {
+    pub fn handle_announced(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        id: RumorId,
+        repair: bool,
+        member_table: &MemberTable,
+    ) {
         if !self.wants.contains_key(&id) && self.wants.len() >= self.wants_max {
             if repair && (self.waiting.len() < self.waiting_max || self.waiting.contains_key(&id)) {
                 self.waiting.insert(id, from);
@@ -101,14 +108,14 @@ impl Transfer {
             want.announcers.remove(0);
         }
         want.announcers.push(from);
-        if roster.liveness(from) == Some(Liveness::Left) {
+        if member_table.liveness(from) == Some(Liveness::Left) {
             want.leaver = Some(from);
         }
-        self.start_due_fetches(now.mono, roster);
+        self.start_due_fetches(now.mono, member_table);
     }
 
     /// Stops requesting a record that has arrived by any route.
-    pub fn handle_arrived(&mut self, now: Now, id: RumorId, roster: &Roster) {
+    pub fn handle_arrived(&mut self, now: Now, id: RumorId, member_table: &MemberTable) {
         if self.waiting.is_empty() && self.wants.is_empty() {
             return;
         }
@@ -117,7 +124,7 @@ impl Transfer {
             if let Some(s) = want.stream.and_then(|s| self.streams.get_mut(&s)) {
                 s.requested.remove(id);
             }
-            self.start_due_fetches(now.mono, roster);
+            self.start_due_fetches(now.mono, member_table);
         }
         for (_, want) in self.wants.range_mut(ids_of_bucket(id.bucket)) {
             want.replaced = true;
@@ -141,18 +148,18 @@ impl Transfer {
     }
 
     /// Requests the records that are due, with at most [`CONCURRENT_RECORDS_MAX`] in flight.
-    pub(super) fn start_due_fetches(&mut self, now: Mono, roster: &Roster) {
+    pub(super) fn start_due_fetches(&mut self, now: Mono, member_table: &MemberTable) {
         let mut orphans = 0;
         while self.wants.len() < self.wants_max
             && let Some((id, from)) = self.waiting.pop_first()
         {
-            if roster.is_live(from) {
+            if member_table.is_live(from) {
                 self.wants.insert(id, Want::new(now, from, true));
             } else {
                 orphans += 1;
             }
         }
-        orphans += self.request_due(now, roster);
+        orphans += self.request_due(now, member_table);
         if orphans > 0 {
             self.actions.push_back(TransferAction::SourcesGone);
         }
@@ -160,7 +167,7 @@ impl Transfer {
 
     /// Requests the records that are due. Abandons a record if all peers that announced it are gone, and
     /// returns the number abandoned.
-    fn request_due(&mut self, now: Mono, roster: &Roster) -> usize {
+    fn request_due(&mut self, now: Mono, member_table: &MemberTable) -> usize {
         let mut in_flight = self.wants.values().filter(|w| w.stream.is_some()).count();
         if in_flight >= CONCURRENT_RECORDS_MAX {
             return 0;
@@ -178,12 +185,12 @@ impl Transfer {
                 break;
             }
             let Some(want) = self.wants.get_mut(&id) else { continue };
-            want.announcers.retain(|&a| roster.is_live(a) || want.leaver == Some(a));
+            want.announcers.retain(|&a| member_table.is_live(a) || want.leaver == Some(a));
             if want.announcers.is_empty() {
                 self.abandon(id);
                 orphans += 1;
             } else {
-                in_flight += usize::from(self.start_fetch(now, id, roster));
+                in_flight += usize::from(self.start_fetch(now, id, member_table));
             }
         }
         orphans
@@ -191,11 +198,11 @@ impl Transfer {
 
     /// Requests a record from one of the peers that announced it. Returns whether the request is now in
     /// flight.
-    fn start_fetch(&mut self, now: Mono, id: RumorId, roster: &Roster) -> bool {
+    fn start_fetch(&mut self, now: Mono, id: RumorId, member_table: &MemberTable) -> bool {
         let Some(want) = self.wants.get_mut(&id) else { return false };
         let other = want.announcers.iter().rev().find(|a| want.last_source != Some(**a));
         let Some(&from) = other.or(want.announcers.last()) else { return false };
-        let address = roster.profile(from).map(|p| p.address);
+        let address = member_table.profile(from).map(|p| p.address);
         let stream = address.and_then(|a| self.stream_to(now, a));
         let Some(want) = self.wants.get_mut(&id) else { return false };
         want.last_source = Some(from);

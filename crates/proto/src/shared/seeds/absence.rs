@@ -3,15 +3,16 @@
 
 use super::Seeds;
 use crate::shared::member::{Liveness, Member};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 
 impl Seeds {
     /// Records that a member's liveness has changed.
-    pub fn record_liveness(&mut self, member: &Member, roster: &Roster) {
-        self.has_met_older_peer |= member.profile.generation < roster.me().profile.generation;
+    pub fn record_liveness(&mut self, member: &Member, member_table: &MemberTable) {
+        self.has_met_older_peer |= member.profile.generation < member_table.me().profile.generation;
         self.has_seen_leave |= member.liveness == Liveness::Left;
-        self.have_peers_left =
-            member.liveness == Liveness::Left && roster.live_count() == 1 && !self.has_dead_member(roster);
+        self.have_peers_left = member.liveness == Liveness::Left
+            && member_table.live_count() == 1
+            && !self.has_dead_member(member_table);
     }
 
     /// Records that an older peer has never seen a majority of the seeds.
@@ -29,26 +30,27 @@ impl Seeds {
         self.has_seen_leave || self.has_met_older_peer
     }
 
-    /// Whether the last peer left gracefully while no seed was dead. It stays true after the roster has forgotten
+    /// Whether the last peer left gracefully while no seed was dead. It stays true after the member table has forgotten
     /// the peers.
     pub fn have_peers_left(&self) -> bool {
         self.have_peers_left
     }
 
     /// Whether a seed has died, or is live although the lookup of its name fails.
-    pub fn has_fault(&self, roster: &Roster) -> bool {
+    pub fn has_fault(&self, member_table: &MemberTable) -> bool {
         // A failed lookup alone proves nothing: Docker's DNS can fail for the name of a stopped container.
         let mut unresolved = self.hosts.iter().filter(|host| !host.vacant && !host.former.is_empty());
-        self.has_dead_member(roster)
-            || unresolved.any(|host| roster.live_profiles().any(|live| host.former.contains(&live.address)))
+        self.has_dead_member(member_table)
+            || unresolved
+                .any(|host| member_table.live_profiles().any(|live| host.former.contains(&live.address)))
     }
 
     /// Whether the newest member at some seed is dead.
-    fn has_dead_member(&self, roster: &Roster) -> bool {
-        roster.dead_ids().filter_map(|id| roster.profile(id)).any(|dead| {
+    fn has_dead_member(&self, member_table: &MemberTable) -> bool {
+        member_table.dead_ids().filter_map(|id| member_table.profile(id)).any(|dead| {
             let was_seed = || self.hosts.iter().any(|host| host.former.contains(&dead.address));
             (self.has_member(dead.id, dead.address) || was_seed())
-                && roster.name_at(dead.address) == Some(&dead.name)
+                && member_table.name_at(dead.address) == Some(&dead.name)
         })
     }
 }

@@ -13,7 +13,7 @@ use hearsay_base::Backoff;
 use crate::rng::Rng;
 use crate::shared::config::{Seed, SeedError};
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::Mono;
 pub use survey::Sighting;
 
@@ -426,10 +426,11 @@ impl Seeds {
     }
 
     /// Whether `seed` is a name that does not resolve now, and each of its last addresses has a live member.
-    pub fn last_listed_only_members(&self, seed: &str, roster: &Roster) -> bool {
-        let me = roster.me().address();
+    pub fn last_listed_only_members(&self, seed: &str, member_table: &MemberTable) -> bool {
+        let me = member_table.me().address();
         let is_member = |at: &SocketAddr| {
-            self.is_mine(me, &SeedAddress::new(*at)) || roster.live_profiles().any(|peer| peer.address == *at)
+            self.is_mine(me, &SeedAddress::new(*at))
+                || member_table.live_profiles().any(|peer| peer.address == *at)
         };
         self.hosts.iter().any(|h| h.name == seed && !h.former.is_empty() && h.former.iter().all(is_member))
     }
@@ -474,44 +475,44 @@ impl Seeds {
     fn filter_unclaimed<'a>(
         &self,
         all: impl Iterator<Item = &'a SeedAddress>,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> Vec<&'a SeedAddress> {
-        let is_live = |t: &&SeedAddress| t.answered_by.is_some_and(|id| roster.is_live(id));
+        let is_live = |t: &&SeedAddress| t.answered_by.is_some_and(|id| member_table.is_live(id));
         let mut unclaimed: Vec<&SeedAddress> = all.filter(|t| !is_live(t)).collect();
         if !unclaimed.is_empty() {
-            let held = live_addresses(roster);
+            let held = live_addresses(member_table);
             unclaimed.retain(|t| !held.contains(&t.address));
         }
         unclaimed
     }
 
     /// The addresses of the first `count` seeds that have no live member.
-    pub fn unclaimed_seed_addresses(&self, roster: &Roster, count: usize) -> Vec<SocketAddr> {
-        let me = roster.me().address();
+    pub fn unclaimed_seed_addresses(&self, member_table: &MemberTable, count: usize) -> Vec<SocketAddr> {
+        let me = member_table.me().address();
         let targets = self.hosts.iter().take(count).flat_map(|h| &h.targets);
-        let unclaimed = self.filter_unclaimed(targets.filter(|t| !self.is_mine(me, t)), roster);
+        let unclaimed = self.filter_unclaimed(targets.filter(|t| !self.is_mine(me, t)), member_table);
         unclaimed.into_iter().map(|t| t.address).collect()
     }
 
     /// The addresses of the first `count` seeds that have no live member. If this member is alone, all addresses,
     /// including those of its saved peers.
-    pub fn addresses_to_find(&self, roster: &Roster, count: usize) -> Vec<SocketAddr> {
-        if roster.live_count() == 1 {
-            self.other_addresses(roster.me().address()).map(|t| t.address).collect()
+    pub fn addresses_to_find(&self, member_table: &MemberTable, count: usize) -> Vec<SocketAddr> {
+        if member_table.live_count() == 1 {
+            self.other_addresses(member_table.me().address()).map(|t| t.address).collect()
         } else {
-            self.unclaimed_seed_addresses(roster, count)
+            self.unclaimed_seed_addresses(member_table, count)
         }
     }
 
     /// The live member at `address`, if any.
-    pub fn live_at(&self, address: SocketAddr, roster: &Roster) -> Option<MemberId> {
+    pub fn live_at(&self, address: SocketAddr, member_table: &MemberTable) -> Option<MemberId> {
         let targets = self.hosts.iter().flat_map(|h| &h.targets).chain(&self.remembered);
         let answered = targets.filter(|t| t.address == address).find_map(|t| t.answered_by);
-        let has_address = |id: &MemberId| roster.profile(*id).is_some_and(|p| p.address == address);
-        let is_other = |id: &MemberId| *id != roster.my_id();
+        let has_address = |id: &MemberId| member_table.profile(*id).is_some_and(|p| p.address == address);
+        let is_other = |id: &MemberId| *id != member_table.my_id();
         answered
-            .filter(|id| roster.is_live(*id))
-            .or_else(|| roster.live_ids().filter(is_other).find(has_address))
+            .filter(|id| member_table.is_live(*id))
+            .or_else(|| member_table.live_ids().filter(is_other).find(has_address))
     }
 
     /// Whether one of the first `count` seeds has this address.
@@ -521,19 +522,30 @@ impl Seeds {
 
     /// Picks the least recently tried address without a live member. Prefers seeds that have had no HELLO
     /// since `since`.
-    pub fn pick_unclaimed(&self, roster: &Roster, since: Mono, rng: &mut Rng) -> Option<SocketAddr> {
-        let me = roster.me().address();
-        let mut new = self.filter_unclaimed(self.seed_addresses(me), roster);
+    pub fn pick_unclaimed(
+        &self,
+        member_table: &MemberTable,
+        since: Mono,
+        rng: &mut Rng,
+    ) -> Option<SocketAddr> {
+        let me = member_table.me().address();
+        let mut new = self.filter_unclaimed(self.seed_addresses(me), member_table);
         new.retain(|t| self.is_untried(t, since));
         self.least_recently_tried(
-            if new.is_empty() { self.filter_unclaimed(self.other_addresses(me), roster) } else { new },
+            if new.is_empty() { self.filter_unclaimed(self.other_addresses(me), member_table) } else { new },
             rng,
         )
     }
 
     /// Whether any address without a live member, other than `except`, has had no HELLO since `since`.
-    pub fn has_untried_unclaimed(&self, roster: &Roster, since: Mono, except: Option<SocketAddr>) -> bool {
-        let unclaimed = self.filter_unclaimed(self.other_addresses(roster.me().address()), roster);
+    pub fn has_untried_unclaimed(
+        &self,
+        member_table: &MemberTable,
+        since: Mono,
+        except: Option<SocketAddr>,
+    ) -> bool {
+        let unclaimed =
+            self.filter_unclaimed(self.other_addresses(member_table.me().address()), member_table);
         unclaimed.iter().any(|t| self.is_untried(t, since) && Some(t.address) != except)
     }
 
@@ -608,12 +620,17 @@ impl Seeds {
     }
 
     /// Times out unresponsive seeds, and returns the failures to report.
-    pub fn take_failures(&mut self, now: Mono, timeout: Duration, roster: &Roster) -> Vec<SeedFailure> {
+    pub fn take_failures(
+        &mut self,
+        now: Mono,
+        timeout: Duration,
+        member_table: &MemberTable,
+    ) -> Vec<SeedFailure> {
         let due = |h: &SeedHost| h.fails_at(timeout).is_some_and(|at| at <= now);
         if !self.hosts.iter().any(due) {
             return Vec::new();
         }
-        let held = live_addresses(roster);
+        let held = live_addresses(member_table);
         let mut failed: Vec<(String, &'static str)> = Vec::new();
         for host in &mut self.hosts {
             if !due(host) {
@@ -638,7 +655,11 @@ impl Seeds {
 }
 
 /// Addresses of all other live members.
-fn live_addresses(roster: &Roster) -> BTreeSet<SocketAddr> {
-    let me = roster.my_id();
-    roster.live_ids().filter(|&id| id != me).filter_map(|id| Some(roster.profile(id)?.address)).collect()
+fn live_addresses(member_table: &MemberTable) -> BTreeSet<SocketAddr> {
+    let me = member_table.my_id();
+    member_table
+        .live_ids()
+        .filter(|&id| id != me)
+        .filter_map(|id| Some(member_table.profile(id)?.address))
+        .collect()
 }

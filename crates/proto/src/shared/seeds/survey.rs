@@ -5,18 +5,18 @@ use std::net::SocketAddr;
 
 use super::{SeedAddress, Seeds};
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 
 /// Returns a function that finds the live peer at an address.
-fn peer_finder(roster: &Roster) -> impl Fn(&SeedAddress) -> Option<MemberId> + '_ {
+fn peer_finder(member_table: &MemberTable) -> impl Fn(&SeedAddress) -> Option<MemberId> + '_ {
     let by_address = std::cell::LazyCell::new(|| {
-        let peers = roster.live_profiles().filter(|profile| profile.id != roster.my_id());
+        let peers = member_table.live_profiles().filter(|profile| profile.id != member_table.my_id());
         peers.map(|profile| (profile.address, profile.id)).collect::<BTreeMap<_, _>>()
     });
     move |target| {
         target
             .answered_by
-            .filter(|id| roster.is_live(*id))
+            .filter(|id| member_table.is_live(*id))
             .or_else(|| by_address.get(&target.address).copied())
     }
 }
@@ -40,8 +40,8 @@ impl Seeds {
     ///
     /// A member counts once, however many addresses lead to it. For the same reason, only IPv4 counts if a
     /// name has both IPv4 and IPv6 addresses.
-    pub fn survey(&self, roster: &Roster) -> Vec<Sighting<'_>> {
-        let (me, peer_at) = (roster.me().address(), peer_finder(roster));
+    pub fn survey(&self, member_table: &MemberTable) -> Vec<Sighting<'_>> {
+        let (me, peer_at) = (member_table.me().address(), peer_finder(member_table));
         let mut peers: BTreeMap<SocketAddr, Option<MemberId>> = BTreeMap::new();
         for host in &self.hosts {
             let has_ipv4 = host.targets.iter().any(|t| t.address.is_ipv4());
@@ -53,7 +53,7 @@ impl Seeds {
         }
         let mut seen = BTreeSet::new();
         let addresses = peers.into_iter().filter_map(|(address, peer)| match peer {
-            Some(id) if self.is_port_owner(id, roster) => Some(Sighting::PortOwner(address)),
+            Some(id) if self.is_port_owner(id, member_table) => Some(Sighting::PortOwner(address)),
             Some(id) => seen.insert(id).then_some(Sighting::Member(address)),
             None => Some(Sighting::Unclaimed(address)),
         });
@@ -69,37 +69,39 @@ impl Seeds {
     }
 
     /// The seed addresses at which a member with another IP address has responded.
-    pub fn forwarded<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = SocketAddr> + 'a {
+    pub fn forwarded<'a>(&'a self, member_table: &'a MemberTable) -> impl Iterator<Item = SocketAddr> + 'a {
         let is_forwarded = |t: &&SeedAddress| {
             t.answered_by
-                .and_then(|id| roster.profile(id))
+                .and_then(|id| member_table.profile(id))
                 .is_some_and(|peer| peer.address.ip() != t.address.ip())
         };
         self.hosts.iter().flat_map(|host| &host.targets).filter(is_forwarded).map(|t| t.address)
     }
 
     /// The live peers at seed addresses.
-    pub fn live_seeds(&self, roster: &Roster) -> BTreeSet<MemberId> {
-        self.hosts.iter().flat_map(|host| &host.targets).filter_map(peer_finder(roster)).collect()
+    pub fn live_seeds(&self, member_table: &MemberTable) -> BTreeSet<MemberId> {
+        self.hosts.iter().flat_map(|host| &host.targets).filter_map(peer_finder(member_table)).collect()
     }
 
     /// Whether the member `id` owns this member's configured port. An owner that has restarted may have
     /// contacted this member first, and is then known only by its address.
-    fn is_port_owner(&self, id: MemberId, roster: &Roster) -> bool {
-        let port = self.port_owner.map(|owner| SocketAddr::new(roster.me().address().ip(), owner.port()));
-        Some(id) == self.port_owner_id || roster.profile(id).is_some_and(|peer| Some(peer.address) == port)
+    fn is_port_owner(&self, id: MemberId, member_table: &MemberTable) -> bool {
+        let port =
+            self.port_owner.map(|owner| SocketAddr::new(member_table.me().address().ip(), owner.port()));
+        Some(id) == self.port_owner_id
+            || member_table.profile(id).is_some_and(|peer| Some(peer.address) == port)
     }
 
     /// Whether a seed or a saved peer has responded or is live, other than the owner of this member's port.
     ///
     /// A saved peer that kept running on this machine does not count either, because it may be a worker that
     /// is waiting for the same seeds. If it has the state, this member becomes synced by copying that.
-    pub fn has_found_peer(&self, roster: &Roster) -> bool {
-        let (me, peer_at) = (roster.me().address(), peer_finder(roster));
+    pub fn has_found_peer(&self, member_table: &MemberTable) -> bool {
+        let (me, peer_at) = (member_table.me().address(), peer_finder(member_table));
         self.other_addresses(me).any(|target| {
             let sibling = target.saved_peer.filter(|_| target.address.ip() == me.ip()).map(|(id, _)| id);
             let found = target.answered_by.or_else(|| peer_at(target));
-            found.is_some_and(|id| Some(id) != sibling && !self.is_port_owner(id, roster))
+            found.is_some_and(|id| Some(id) != sibling && !self.is_port_owner(id, member_table))
         })
     }
 
@@ -108,26 +110,26 @@ impl Seeds {
     /// and so are the peers that had `left`.
     pub fn successors(
         &self,
-        roster: &Roster,
+        member_table: &MemberTable,
         includes_local: bool,
         left: &BTreeSet<MemberId>,
     ) -> Vec<Option<MemberId>> {
-        let me = roster.me();
-        let hash = |name: &str| roster.hasher().key_hash(name.as_bytes());
+        let me = member_table.me();
+        let hash = |name: &str| member_table.hasher().key_hash(name.as_bytes());
         let saved: Vec<_> = self.remembered.iter().filter_map(|t| Some((t.address, t.saved_peer?))).collect();
-        if saved.is_empty() || saved.iter().any(|(_, (id, _))| roster.is_live(*id)) {
+        if saved.is_empty() || saved.iter().any(|(_, (id, _))| member_table.is_live(*id)) {
             return Vec::new();
         }
-        let peers = roster.live_profiles().filter(|profile| profile.id != me.id());
+        let peers = member_table.live_profiles().filter(|profile| profile.id != me.id());
         let mut unmatched: BTreeMap<u64, _> = peers.map(|profile| (hash(&profile.name), profile)).collect();
         let awaited = saved
             .iter()
             .filter(|(at, (id, _))| !left.contains(id) && (includes_local || at.ip() != me.address().ip()));
         let named: Vec<_> = awaited.map(|(at, (_, name))| (*at, unmatched.remove(name))).collect();
         // Workers that share a port get new names and ports at each start, so only their IP address is known.
-        let seeds = self.live_seeds(roster);
+        let seeds = self.live_seeds(member_table);
         let mut take_at = |at: SocketAddr| {
-            let is_worker = |id| !seeds.contains(&id) || self.is_port_owner(id, roster);
+            let is_worker = |id| !seeds.contains(&id) || self.is_port_owner(id, member_table);
             let (&name, _) = unmatched
                 .iter()
                 .find(|(_, p)| p.address == at || p.address.ip() == at.ip() && is_worker(p.id))?;

@@ -16,7 +16,7 @@ use crate::shared::config::Config;
 use crate::shared::coverage::Coverage;
 use crate::shared::history::Births;
 use crate::shared::member::{Liveness, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::saved_rows::{Batch, Own, SavedPeer, Write};
 use crate::time::{Mono, Now, Stamp};
 
@@ -81,7 +81,7 @@ pub struct Persistence {
     members_since: Option<Mono>,
     /// The member table's change counter when the peers were last added to a batch. If the counter has moved
     /// on, they need saving again.
-    roster_changes: Option<u64>,
+    member_table_changes: Option<u64>,
     members: BTreeMap<Arc<str>, PeerRow>,
     /// Saved peers that the member table lacks, and that must be saved as left.
     unsaved_leaves: Vec<SavedPeer>,
@@ -146,18 +146,18 @@ impl Persistence {
     }
 
     /// Whether the leave of this member, or one from [`Persistence::record_left`], is in no batch yet.
-    pub fn has_unsaved_leaves(&self, roster: &Roster) -> bool {
-        !self.unsaved_leaves.is_empty() || self.has_unsaved_own_leave(roster)
+    pub fn has_unsaved_leaves(&self, member_table: &MemberTable) -> bool {
+        !self.unsaved_leaves.is_empty() || self.has_unsaved_own_leave(member_table)
     }
 
-    fn has_unsaved_own_leave(&self, roster: &Roster) -> bool {
-        !self.has_saved_own_leave && !roster.is_live(roster.my_id())
+    fn has_unsaved_own_leave(&self, member_table: &MemberTable) -> bool {
+        !self.has_saved_own_leave && !member_table.is_live(member_table.my_id())
     }
 
-    fn add_leaves(&mut self, roster: &Roster, writes: &mut Vec<Write>) {
-        if self.has_unsaved_own_leave(roster) {
+    fn add_leaves(&mut self, member_table: &MemberTable, writes: &mut Vec<Write>) {
+        if self.has_unsaved_own_leave(member_table) {
             self.has_saved_own_leave = true;
-            writes.push(Write::Left(roster.my_id()));
+            writes.push(Write::Left(member_table.my_id()));
         }
         for peer in std::mem::take(&mut self.unsaved_leaves) {
             // The peer may have returned or expired in the meantime.
@@ -228,7 +228,7 @@ impl Persistence {
         now: Mono,
         changes_made: u64,
         taken: u64,
-        roster: &Roster,
+        member_table: &MemberTable,
         clusters: &[u64],
     ) {
         if !self.on {
@@ -237,7 +237,7 @@ impl Persistence {
         if changes_made > taken {
             self.waiting_since.get_or_insert(now);
         }
-        if self.roster_changes != Some(roster.changes()) || self.clusters != clusters {
+        if self.member_table_changes != Some(member_table.changes()) || self.clusters != clusters {
             self.members_since.get_or_insert(now);
         }
     }
@@ -261,11 +261,11 @@ impl Persistence {
     pub fn begin_batch(
         &mut self,
         now: Now,
-        roster: &Roster,
+        member_table: &MemberTable,
         clock: Stamp,
         history: impl FnOnce() -> Write,
     ) -> Vec<Write> {
-        let me = roster.me();
+        let me = member_table.me();
         let own = Own {
             name: me.name().clone(),
             generation: me.profile.generation,
@@ -275,23 +275,25 @@ impl Persistence {
             seen: now.wall,
         };
         let mut writes = vec![Write::Own(own)];
-        if self.roster_changes != Some(roster.changes()) || self.history_at + self.history_every <= now.mono {
-            self.roster_changes = Some(roster.changes());
+        if self.member_table_changes != Some(member_table.changes())
+            || self.history_at + self.history_every <= now.mono
+        {
+            self.member_table_changes = Some(member_table.changes());
             self.members_since = None;
             self.history_at = now.mono;
             writes.push(history());
             self.coverage.refresh(now.mono);
-            self.add_changed_members(now.mono, roster, &mut writes);
+            self.add_changed_members(now.mono, member_table, &mut writes);
         }
-        self.add_leaves(roster, &mut writes);
+        self.add_leaves(member_table, &mut writes);
         writes
     }
 
     /// Appends the disk writes that save the peers that have changed, and remove the peers that the member
     /// table has forgotten.
-    fn add_changed_members(&mut self, now: Mono, roster: &Roster, writes: &mut Vec<Write>) {
-        let me = roster.my_id();
-        for member in roster.iter().filter(|m| m.id() != me) {
+    fn add_changed_members(&mut self, now: Mono, member_table: &MemberTable, writes: &mut Vec<Write>) {
+        let me = member_table.my_id();
+        for member in member_table.iter().filter(|m| m.id() != me) {
             let profile = &member.profile;
             // A suspicion is too brief to be worth a write.
             let liveness = if member.liveness.is_live() { Liveness::Alive } else { member.liveness };
@@ -309,7 +311,7 @@ impl Persistence {
                 id: profile.id,
                 incarnation: member.incarnation,
                 liveness: member.liveness,
-                address: saved_address(profile.address, roster.me().address()),
+                address: saved_address(profile.address, member_table.me().address()),
             }));
         }
         // A saved peer that this process has never seen stays on disk for as long as a dead member would be
@@ -317,7 +319,7 @@ impl Persistence {
         let keeps_unseen = now < self.started + self.forget_after;
         self.members.retain(|name, saved| {
             let keep = if saved.is_seen {
-                roster.by_name(name).is_some_and(|member| member.id() != me)
+                member_table.by_name(name).is_some_and(|member| member.id() != me)
             } else {
                 keeps_unseen
             };

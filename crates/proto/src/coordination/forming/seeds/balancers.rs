@@ -27,14 +27,18 @@ pub(super) fn shared_seeds(view: &View<'_>) -> BTreeSet<SocketAddr> {
     if view.config.locks.experiment_disables(LockRule::NewFlows) {
         return BTreeSet::new();
     }
-    view.seeds.looped().chain(view.seeds.forwarded(view.roster)).filter(|at| is_remote(view, *at)).collect()
+    view.seeds
+        .looped()
+        .chain(view.seeds.forwarded(view.member_table))
+        .filter(|at| is_remote(view, *at))
+        .collect()
 }
 
 /// Whether this member has reached its seeds only through shared addresses, which may hide a cluster.
 pub(super) fn has_only_shared_seeds(view: &View<'_>) -> bool {
     let shared = shared_seeds(view);
     let is_direct = |seed: &Sighting<'_>| matches!(seed, Sighting::Member(at) if !shared.contains(at));
-    !shared.is_empty() && !view.seeds.survey(view.roster).iter().any(is_direct)
+    !shared.is_empty() && !view.seeds.survey(view.member_table).iter().any(is_direct)
 }
 
 impl Forming {
@@ -47,14 +51,14 @@ impl Forming {
 
     /// A seed address that has led back to this member, if this member has founded a cluster and is alone.
     pub fn looped_seed(view: &View<'_>) -> Option<SocketAddr> {
-        let is_alone = view.join.is_synced && view.roster.live_count() == 1;
+        let is_alone = view.join.is_synced && view.member_table.live_count() == 1;
         view.seeds.looped().find(|at| is_alone && is_remote(view, *at))
     }
 
     /// The addresses to send HELLO to, each from a new UDP port. Call it about once a second.
     pub fn take_new_flows(&mut self, cx: &mut Context<'_>) -> Vec<SocketAddr> {
         let (now, view) = (cx.now.mono, cx.view);
-        let (join, is_alone) = (view.join, view.roster.live_count() == 1);
+        let (join, is_alone) = (view.join, view.member_table.live_count() == 1);
         let is_searching = !join.is_synced && !join.knows_synced_member;
         let is_due = is_searching || is_alone && now >= self.next_flows_at;
         if !is_due || view.is_leaving || !(join.has_joined || join.started_alone) {
@@ -64,7 +68,7 @@ impl Forming {
         let shared = shared_seeds(&view);
         let mut addresses = Vec::from_iter(shared.iter().copied());
         if is_alone {
-            let silent = view.seeds.unclaimed_seed_addresses(view.roster, usize::MAX);
+            let silent = view.seeds.unclaimed_seed_addresses(view.member_table, usize::MAX);
             addresses.extend(silent.into_iter().filter(|at| is_remote(&view, *at) && !shared.contains(at)));
         }
         addresses.retain(|at| !view.observed.is_other_cluster_at(now, *at));

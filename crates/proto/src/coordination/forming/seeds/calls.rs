@@ -44,43 +44,43 @@ pub(super) fn may_call(view: &View<'_>, locks: &Locks) -> bool {
 
 /// How long running members need to contact a process that has restarted.
 pub(super) fn wait_for_calls(view: &View<'_>) -> Time {
-    call_wait(view.config, SEED_CALL_INTERVAL_MIN, view.roster.me().profile.is_forwarded())
+    call_wait(view.config, SEED_CALL_INTERVAL_MIN, view.member_table.me().profile.is_forwarded())
 }
 
 /// The number of live members in this member's region, including itself.
 fn count_near_members(view: &View<'_>) -> usize {
-    let me = view.roster.my_id();
-    view.roster.live_ids().filter(|id| *id == me || !view.observed.round_trip(*id).is_far()).count()
+    let me = view.member_table.my_id();
+    view.member_table.live_ids().filter(|id| *id == me || !view.observed.round_trip(*id).is_far()).count()
 }
 
 impl Forming {
     /// Whether this member calls and looks up lost seeds at the highest rate. One member does so: the lock
     /// coordinator, or without a live one, the member with the smallest ID.
-    pub fn is_first_caller(View { roster, .. }: &View<'_>, locks: &Locks) -> bool {
-        let coordinator = locks.term().map(|term| term.coordinator).filter(|id| roster.is_live(*id));
-        let me = roster.my_id();
-        coordinator.map_or_else(|| roster.live_ids().all(|id| id >= me), |id| id == me)
+    pub fn is_first_caller(View { member_table, .. }: &View<'_>, locks: &Locks) -> bool {
+        let coordinator = locks.term().map(|term| term.coordinator).filter(|id| member_table.is_live(*id));
+        let me = member_table.my_id();
+        coordinator.map_or_else(|| member_table.live_ids().all(|id| id >= me), |id| id == me)
     }
 
     /// Whether this member has been in a cluster and none of its seeds is live. The host must then look up the
     /// seeds often, because they may restart at new addresses.
     pub fn has_lost_seeds(view: &View<'_>, locks: &Locks) -> bool {
-        let View { roster, seeds, join, .. } = *view;
+        let View { member_table, seeds, join, .. } = *view;
         let had_cluster = locks.term().is_some()
             || join.has_joined
-            || roster.live_count() > 1
-            || seeds.has_found_peer(roster);
+            || member_table.live_count() > 1
+            || seeds.has_found_peer(member_table);
         let is_live = |seed: &Sighting<'_>| matches!(seed, Sighting::Member(_) | Sighting::PortOwner(_));
         had_cluster
             && knows_cluster(view, locks)
-            && !seeds.includes_me(roster.me().address())
-            && !seeds.survey(roster).iter().any(is_live)
+            && !seeds.includes_me(member_table.me().address())
+            && !seeds.survey(member_table).iter().any(is_live)
     }
 
     /// Resumes the calls. Call it when the member at a seed address may have gone.
     pub fn resume_calls(&mut self, cx: &mut Context<'_>) {
         if self.called_at.is_none() && knows_cluster(&cx.view, cx.locks) {
-            let phase = cx.rng.up_to(seed_call_interval(cx.view.roster.live_count()));
+            let phase = cx.rng.up_to(seed_call_interval(cx.view.member_table.live_count()));
             self.called_at = Some(Mono(cx.now.mono.0.saturating_sub(phase.as_nanos() as u64)));
         }
     }
@@ -91,7 +91,8 @@ impl Forming {
             |_: &Mono| may_call(view, locks) && (view.join.has_joined || view.join.started_alone);
         // One member always uses the minimum interval. The other members send at random times, which can leave
         // long gaps in a large cluster.
-        let members = || if Forming::is_first_caller(view, locks) { 1 } else { view.roster.live_count() };
+        let members =
+            || if Forming::is_first_caller(view, locks) { 1 } else { view.member_table.live_count() };
         self.called_at.filter(is_calling).map_or(Mono::FAR, |at| at + seed_call_interval(members()))
     }
 
@@ -99,7 +100,7 @@ impl Forming {
     /// [`Forming::resume_calls`].
     pub(in crate::coordination::forming) fn call_seeds(&mut self, cx: &mut Context<'_>) {
         let (now, view) = (cx.now.mono, cx.view);
-        let mut vacant = view.seeds.unclaimed_seed_addresses(view.roster, usize::MAX);
+        let mut vacant = view.seeds.unclaimed_seed_addresses(view.member_table, usize::MAX);
         vacant.retain(|at| !view.observed.is_other_cluster_at(now, *at));
         self.called_at = (!vacant.is_empty()).then_some(now);
         for _ in 0..vacant.len().min(VACANT_SEEDS_PER_CALL_MAX) {
@@ -139,7 +140,7 @@ impl Forming {
     pub fn handle_caller(&mut self, cx: &mut Context<'_>, caller: MemberId, is_synced: bool) {
         self.bootstrap.record_caller(cx.at(), caller, |id| cx.view.is_known(id));
         if is_synced && self.must_announce(cx, caller) && self.bootstrap.take_caller_report(cx.at()) {
-            let seeds = cx.view.seeds.live_seeds(cx.view.roster);
+            let seeds = cx.view.seeds.live_seeds(cx.view.member_table);
             cx.locks.report_caller(caller, |id| !seeds.contains(&id));
         }
     }
@@ -155,14 +156,17 @@ impl Forming {
     /// Starts pinging the far seeds if the last liveness connection to a far peer has closed. The seeds may have
     /// exited with that peer, and this member need not be connected to any of them.
     pub fn handle_connection(&mut self, cx: &mut Context<'_>, id: MemberId) {
-        let (now, View { roster, seeds, observed, .. }) = (cx.now.mono, cx.view);
-        if roster.is_live(id) && !observed.witnesses(id).is_connected && observed.round_trip(id).is_far() {
+        let (now, View { member_table, seeds, observed, .. }) = (cx.now.mono, cx.view);
+        if member_table.is_live(id)
+            && !observed.witnesses(id).is_connected
+            && observed.round_trip(id).is_far()
+        {
             self.watch_seeds(cx, RoundTrip::is_far);
             self.far_seeds.schedule(now);
             self.far_seeds.start_lookups(
                 now,
                 observed.round_trip(id),
-                seeds.live_seeds(roster).contains(&id),
+                seeds.live_seeds(member_table).contains(&id),
             );
         }
     }
@@ -174,7 +178,7 @@ impl Forming {
         if now < self.far_seeds.lookup_deadline() {
             return;
         }
-        let (seeds, near) = (view.seeds.live_seeds(view.roster), count_near_members(view));
+        let (seeds, near) = (view.seeds.live_seeds(view.member_table), count_near_members(view));
         let are_all_far = !seeds.is_empty() && seeds.iter().all(|id| view.observed.round_trip(*id).is_far());
         self.far_seeds.schedule_next_lookup(now, |is_seed| {
             cx.rng.up_to(seed_call_interval(if is_seed { near.min(seeds.len()) } else { near }))
@@ -189,7 +193,7 @@ impl Forming {
     }
 
     fn watch_seeds(&mut self, Context { now, view, .. }: &Context<'_>, is_watched: fn(RoundTrip) -> bool) {
-        for id in view.seeds.live_seeds(view.roster) {
+        for id in view.seeds.live_seeds(view.member_table) {
             let round_trip = view.observed.round_trip(id);
             if let Some(address) = view.address_of(id).filter(|_| is_watched(round_trip)) {
                 self.far_seeds.watch(now.mono, address, round_trip);
@@ -209,7 +213,8 @@ impl Forming {
             // Only the members of one region share the work, because all others may exit with the seeds.
             let near = count_near_members(&view);
             // Members that are short of CPU all look very far from each other, and must still share it.
-            let sharing = if is_very_far { near.max(view.roster.live_count() / REGIONS_MAX) } else { near };
+            let sharing =
+                if is_very_far { near.max(view.member_table.live_count() / REGIONS_MAX) } else { near };
             let interval = seed_call_interval(sharing);
             // Members start together when a seed exits, so their next rounds must spread over the interval.
             let is_shared = interval > SEED_CALL_INTERVAL_MIN;

@@ -60,14 +60,14 @@ fn is_searching(view: &View<'_>) -> bool {
 impl Forming {
     /// When a member that started alone stops waiting for its seeds, and founds a cluster.
     pub(crate) fn founds_at(&self, view: &View<'_>) -> Mono {
-        let View { roster, seeds, join, .. } = *view;
+        let View { member_table, seeds, join, .. } = *view;
         // A member that has objected compares its entries instead, because the peer that it awaited may have the state.
         let needs_peers = || self.may_object() || self.is_founding_forbidden(view);
         if !join.started_alone || join.is_synced || join.is_found_by_cluster || needs_peers() {
             Mono::FAR
         } else if !seeds.is_pending()
-            && roster.live_count() == 1
-            && seeds.resolve_only_to_me(roster.me().address())
+            && member_table.live_count() == 1
+            && seeds.resolve_only_to_me(member_table.me().address())
         {
             Mono(0)
         } else {
@@ -81,7 +81,8 @@ impl Forming {
         let census = self.census(view);
         let is_guess = has_only_shared_seeds(view);
         let founding = &mut self.founding;
-        founding.has_found_cluster = founding.has_found_cluster || view.seeds.has_found_peer(view.roster);
+        founding.has_found_cluster =
+            founding.has_found_cluster || view.seeds.has_found_peer(view.member_table);
         if !view.seeds.lists_me() && census.has(SeedState::Own) {
             founding.port_seed_since.get_or_insert(now);
         }

@@ -24,20 +24,21 @@ pub(in crate::coordination::forming) struct Memory {
 impl Memory {
     /// Whether every saved host has a live member again, and `address` is on none of them.
     pub fn is_back_without(&self, view: &View<'_>, address: SocketAddr) -> bool {
-        let is_back = |ip: &IpAddr| view.roster.live_profiles().any(|profile| profile.address.ip() == *ip);
+        let is_back =
+            |ip: &IpAddr| view.member_table.live_profiles().any(|profile| profile.address.ip() == *ip);
         self.count_hosts(view) > 1 && !self.hosts.contains(&address.ip()) && self.hosts.iter().all(is_back)
     }
 
     /// Whether several members are live, on more than half as many hosts as were saved. Hosts are counted instead of
     /// compared, because pods return at new addresses.
     pub fn are_most_back(&self, view: &View<'_>) -> bool {
-        let live = BTreeSet::from_iter(view.roster.live_profiles().map(|profile| profile.address.ip()));
-        live.len() * 2 > self.count_hosts(view) && count_members(view.roster, 2, |_| true) == 2
+        let live = BTreeSet::from_iter(view.member_table.live_profiles().map(|profile| profile.address.ip()));
+        live.len() * 2 > self.count_hosts(view) && count_members(view.member_table, 2, |_| true) == 2
     }
 
     /// The number of hosts that the cluster had, including this member's.
     pub fn count_hosts(&self, view: &View<'_>) -> usize {
-        self.hosts.len() + usize::from(!self.hosts.contains(&view.roster.me().address().ip()))
+        self.hosts.len() + usize::from(!self.hosts.contains(&view.member_table.me().address().ip()))
     }
 }
 
@@ -57,7 +58,7 @@ impl Forming {
     pub(in crate::coordination::forming) fn recall_last_vote(&mut self, view: &View<'_>, locks: &Locks) {
         self.memory.was_last_voter = locks.has_saved_sole_vote()
             && self.memory.hosts.is_empty()
-            && self.cold_start.missing(view.roster).is_empty();
+            && self.cold_start.missing(view.member_table).is_empty();
     }
 
     /// Whether the cluster was scaled down to this member before it restarted, and it has no group yet. It still

@@ -12,7 +12,7 @@ use super::balancers::{has_only_shared_seeds, shared_seeds};
 use crate::coordination::forming::{Census, Forming, View};
 use crate::shared::config::Config;
 use crate::shared::member::{MemberId, Profile, SHARES_PORT};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::tables::make_room;
 use crate::time::Mono;
 
@@ -64,9 +64,9 @@ impl Objections {
         self.peers.clear();
     }
 
-    pub fn record_members(&mut self, roster: &Roster) {
+    pub fn record_members(&mut self, member_table: &MemberTable) {
         if self.is_restarting && self.met < self.option {
-            self.met = self.met.max(count_members(roster, self.option, |_| true));
+            self.met = self.met.max(count_members(member_table, self.option, |_| true));
         }
     }
 
@@ -87,11 +87,11 @@ impl Objections {
 /// The number of live members for which `counts` holds, up to `max`. Workers that share a port count once, also
 /// after its owner has exited. So do a process and its predecessor at the same address.
 pub(in crate::coordination::forming) fn count_members(
-    roster: &Roster,
+    member_table: &MemberTable,
     max: usize,
     counts: fn(&Profile) -> bool,
 ) -> usize {
-    let members = || roster.live_profiles().filter(|profile| counts(profile));
+    let members = || member_table.live_profiles().filter(|profile| counts(profile));
     let is_worker = |profile: &&Profile| profile.revision & SHARES_PORT != 0;
     let mut owners = BTreeSet::new();
     for profile in members().filter(|profile| !is_worker(profile)) {
@@ -107,7 +107,7 @@ pub(in crate::coordination::forming) fn count_members(
 
 /// Whether this member has the state of a cluster, or can copy it.
 fn has_found_cluster(view: &View<'_>) -> bool {
-    view.join.is_synced || view.join.knows_synced_member && view.roster.live_count() > 1
+    view.join.is_synced || view.join.knows_synced_member && view.member_table.live_count() > 1
 }
 
 impl Forming {
@@ -134,7 +134,7 @@ impl Forming {
         let expected = self.expected_members();
         let is_waiting = expected > 1 && !has_found_cluster(view);
         is_waiting
-            .then(|| (count_members(view.roster, expected, |_| true), expected))
+            .then(|| (count_members(view.member_table, expected, |_| true), expected))
             .filter(|(met, _)| *met < expected)
     }
 
@@ -157,7 +157,8 @@ impl Forming {
     /// Whether this member or a live peer objects to founding a cluster.
     pub(in crate::coordination::forming) fn is_founding_forbidden(&self, view: &View<'_>) -> bool {
         self.objects(view)
-            || !has_found_cluster(view) && self.objections.peers.iter().any(|id| view.roster.is_live(*id))
+            || !has_found_cluster(view)
+                && self.objections.peers.iter().any(|id| view.member_table.is_live(*id))
     }
 
     /// The cluster IDs that belong on disk. They prove to the next process that the cluster was formed, so a member
@@ -186,7 +187,7 @@ impl Forming {
         }
         let shared = shared_seeds(view);
         let is_void = |at| {
-            view.seeds.live_at(at, view.roster).is_some()
+            view.seeds.live_at(at, view.member_table).is_some()
                 || self.objections.remembers_cluster && self.memory.is_back_without(view, at)
         };
         let counts = |at: &SocketAddr| shared.contains(at) || !is_void(*at);

@@ -37,7 +37,7 @@ impl SilentSeeds {
                 return true;
             }
             *due = now.mono + SEED_CALL_INTERVAL_MIN;
-            let is_silent = may_call && view.roster.is_live(*id) && view.observed.is_silent(now, *id);
+            let is_silent = may_call && view.member_table.is_live(*id) && view.observed.is_silent(now, *id);
             view.address_of(*id).filter(|_| is_silent).map(|to| cx.ping(to)).is_some()
         });
     }
@@ -47,7 +47,8 @@ impl Forming {
     /// Records that the failure detector has pinged the member `id`.
     pub fn handle_probe(&mut self, cx: &mut Context<'_>, id: MemberId) {
         let (due, view) = (&mut self.silent_seeds.due, &cx.view);
-        let is_seed = || view.roster.profile(id).is_some_and(|peer| view.seeds.has_member(id, peer.address));
+        let is_seed =
+            || view.member_table.profile(id).is_some_and(|peer| view.seeds.has_member(id, peer.address));
         let has_room = due.len() < SILENT_SEEDS_MAX || due.contains_key(&id);
         if has_room && view.observed.is_silent(cx.now, id) && is_seed() {
             // The probe's own pings serve the same purpose, so these only fill its pauses.

@@ -12,7 +12,7 @@ use hearsay_locks::types::{LockRule, Presence, VOTERS_MAX};
 use super::resumption::uses_directories;
 use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::{Claim, Liveness, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{Message, ProcessRecord, VoterRecord};
 use crate::time::Mono;
 
@@ -51,7 +51,7 @@ impl AbsentVoters {
     }
 
     fn postpone_poll(&mut self, cx: &Context<'_>) {
-        let interval = POLL_INTERVAL_PER_MEMBER * cx.view.roster.live_count() as u32;
+        let interval = POLL_INTERVAL_PER_MEMBER * cx.view.member_table.live_count() as u32;
         self.next_poll_at = cx.now.mono + interval.max(POLL_INTERVAL_MIN);
     }
 }
@@ -67,7 +67,7 @@ fn absent_voters<'a>(view: &'a View<'_>, locks: &'a Locks) -> impl Iterator<Item
     // The member table can list the voters of the previous group as dead, although their directories are back.
     let is_dead_rival = |id: MemberId| {
         uses_directories(view, locks)
-            && !view.roster.is_live(id)
+            && !view.member_table.is_live(id)
             && locks.term().is_some_and(|term| !term.voters.contains(&id))
     };
     let is_absent = move |id: MemberId| !view.is_known(id) || is_dead_rival(id);
@@ -115,7 +115,7 @@ impl Forming {
         if absent.is_empty() {
             return;
         }
-        for to in cx.view.roster.pick_live(cx.rng, POLL_FANOUT) {
+        for to in cx.view.member_table.pick_live(cx.rng, POLL_FANOUT) {
             let polls = absent.iter().map(|&id| Message::VoterPoll { id });
             cx.actions.extend(polls.map(|message| Action::Send { to, message }));
         }
@@ -128,8 +128,8 @@ impl Forming {
     }
 
     /// As [`Forming::record_of`], but `id` may also be this member.
-    pub(super) fn record_of_any(&self, roster: &Roster, id: MemberId) -> Option<ProcessRecord> {
-        let me = roster.me();
+    pub(super) fn record_of_any(&self, member_table: &MemberTable, id: MemberId) -> Option<ProcessRecord> {
+        let me = member_table.me();
         if id == me.id() {
             return Some(ProcessRecord { name: me.name().clone(), address: me.address() });
         }
@@ -140,7 +140,7 @@ impl Forming {
     pub fn report_voter(&self, cx: &mut Context<'_>, to: MemberId, id: MemberId) {
         let has_exited = cx.locks.has_exited(id) || holds_directory_of(cx, id);
         let counts_as_exited = has_exited || cx.locks.counts_as_exited(id);
-        let record = self.record_of_any(cx.view.roster, id);
+        let record = self.record_of_any(cx.view.member_table, id);
         if counts_as_exited || record.is_some() {
             let voter = VoterRecord { has_exited, counts_as_exited, is_removed: false, id, record };
             cx.actions.push(Action::Send { to, message: Message::VoterRecord(voter) });
@@ -202,11 +202,11 @@ impl Forming {
     /// Makes all members count the voters called `name` as exited, where the member table does not list them.
     /// Returns false if there is none.
     pub fn give_up_voter(&mut self, cx: &mut Context<'_>, name: &str) -> bool {
-        let roster = cx.view.roster;
-        let is_running = roster.by_name(name).is_some_and(|member| member.liveness.is_live());
+        let member_table = cx.view.member_table;
+        let is_running = member_table.by_name(name).is_some_and(|member| member.liveness.is_live());
         let absent = cx.locks.known_voters().filter(|id| !is_running && !cx.view.is_known(*id));
         let mut ids = BTreeSet::from_iter(absent.chain(self.missing_directories(&cx.view, cx.locks)));
-        if roster.by_name(name).is_none() {
+        if member_table.by_name(name).is_none() {
             // An error names several saved voters, of which the first may be enough to end the wait.
             ids.extend(self.saved_term.voters().into_iter().filter(|id| !cx.view.is_known(*id)));
         }
@@ -215,7 +215,7 @@ impl Forming {
             let voter =
                 VoterRecord { has_exited: true, counts_as_exited: true, is_removed: true, id, record: None };
             self.handle_voter_record(cx, &voter);
-            let peers = roster.live_ids().filter(|to| *to != roster.my_id());
+            let peers = member_table.live_ids().filter(|to| *to != member_table.my_id());
             cx.actions
                 .extend(peers.map(|to| Action::Send { to, message: Message::VoterRecord(voter.clone()) }));
         }
@@ -224,7 +224,7 @@ impl Forming {
 
     /// Applies an operator's removal of a voter, unless this member still reaches that voter.
     fn remove_voter(&mut self, cx: &mut Context<'_>, id: MemberId) {
-        match cx.view.roster.status(id) {
+        match cx.view.member_table.status(id) {
             Some((incarnation, Liveness::Dead)) => {
                 cx.actions.push(Action::Merge(Claim::plain(id, incarnation, Liveness::Left)));
             }

@@ -19,16 +19,16 @@ const NEGATIVE_CACHE_WAIT: Duration = Duration::from_secs(45);
 const RESTART_TIME: Time = 10_000 * MS;
 
 pub(in crate::coordination::forming) fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
-    is_port_refusal_trusted(seed, &view.roster.me().profile, view.observed.has_interface(seed.ip()))
+    is_port_refusal_trusted(seed, &view.member_table.me().profile, view.observed.has_interface(seed.ip()))
         || view.config.locks.experiment_disables(LockRule::LocalRefusal)
 }
 
-fn has_established_seed(View { roster, seeds, .. }: &View<'_>) -> bool {
-    let before = roster.me().profile.generation.0.saturating_sub(ESTABLISHED_AGE / MS);
+fn has_established_seed(View { member_table, seeds, .. }: &View<'_>) -> bool {
+    let before = member_table.me().profile.generation.0.saturating_sub(ESTABLISHED_AGE / MS);
     seeds
-        .live_seeds(roster)
+        .live_seeds(member_table)
         .into_iter()
-        .filter_map(|id| roster.profile(id))
+        .filter_map(|id| member_table.profile(id))
         .any(|seed| seed.generation.0 < before)
 }
 
@@ -87,16 +87,16 @@ impl Forming {
 
     /// Whether this member has no peers, or has found only processes on its own machine and no other seed.
     pub fn lacks_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
-        let ip = view.roster.me().address().ip();
+        let ip = view.member_table.me().address().ip();
         let lacks_remote_seeds = || {
             let state = |at| if trusts_refusal(view, at) { SeedState::Stopped } else { SeedState::Silent };
             let census = Census::take(view, state);
             !census.has(SeedState::Live) && !census.missing().is_empty()
         };
-        view.roster.live_count() <= 1
+        view.member_table.live_count() <= 1
             || view.join.is_held
             || !self.has_reached_cluster(view, locks)
-                && view.roster.live_profiles().all(|profile| profile.address.ip() == ip)
+                && view.member_table.live_profiles().all(|profile| profile.address.ip() == ip)
                 && lacks_remote_seeds()
     }
 
@@ -106,8 +106,8 @@ impl Forming {
         if !self.bootstrap.has_met() {
             cx.locks.request_seed_check(cx.at());
             self.check_unseen_seeds(cx);
-            let View { roster, seeds, .. } = cx.view;
-            let is_member = |seed| seeds.live_at(seed, roster).is_some();
+            let View { member_table, seeds, .. } = cx.view;
+            let is_member = |seed| seeds.live_at(seed, member_table).is_some();
             let refused_at = (!self.ports.is_empty()).then(|| self.ports.all_refused_at(is_member));
             let census = self.census(&cx.view);
             self.bootstrap.record_search(cx.at(), &census, refused_at, cx.view.config);
@@ -125,7 +125,7 @@ impl Forming {
             let (census, is_new) = (self.census(view), !has_established_seed(view));
             // Workers of earlier starts stay saved for a day. A single machine must not wait for them each time.
             let successors = if is_new {
-                view.seeds.successors(view.roster, census.has_several_seeds(), &self.memory.left)
+                view.seeds.successors(view.member_table, census.has_several_seeds(), &self.memory.left)
             } else {
                 Vec::new()
             };
@@ -142,8 +142,9 @@ impl Forming {
     /// Whether the first claim waits, because DNS may be hiding the other members behind a cached "no such name".
     pub fn awaits_listing(&self, now: Mono, view: &View<'_>, locks: &Locks) -> bool {
         let since = view.seeds.unlisted_since();
-        let has_found_cluster =
-            self.has_seen_majority() || locks.term().is_some() || view.seeds.has_found_peer(view.roster);
+        let has_found_cluster = self.has_seen_majority()
+            || locks.term().is_some()
+            || view.seeds.has_found_peer(view.member_table);
         // A directory that remembers other hosts shows that the empty answer is wrong, however long it lasts.
         let is_doubted = now < since + NEGATIVE_CACHE_WAIT || self.memory.count_hosts(view) > 1;
         since <= now && is_doubted && !has_found_cluster && !self.bootstrap.may_claim()
@@ -169,7 +170,7 @@ impl Forming {
     /// for its last addresses.
     pub fn missing_seeds(&self, view: &View<'_>) -> Vec<String> {
         let mut missing = self.census(view).missing();
-        missing.retain(|seed| !view.seeds.last_listed_only_members(seed, view.roster));
+        missing.retain(|seed| !view.seeds.last_listed_only_members(seed, view.member_table));
         missing
     }
 
@@ -182,7 +183,7 @@ impl Forming {
     pub fn unknown_seeds(&self, view: &View<'_>) -> Vec<String> {
         let mut unknown = self.census(view).missing();
         if !unknown.is_empty() {
-            let (me, known) = (view.roster.me().address(), self.exits.addresses().collect());
+            let (me, known) = (view.member_table.me().address(), self.exits.addresses().collect());
             unknown.retain(|seed| !view.seeds.is_known(me, seed, &known));
         }
         unknown
@@ -207,7 +208,7 @@ impl Forming {
     /// checks, from which the locks decide whether to bootstrap a group of voters.
     fn check_unseen_seeds(&mut self, cx: &mut Context<'_>) -> Joined {
         let view = cx.view;
-        let View { roster, seeds, .. } = view;
+        let View { member_table, seeds, .. } = view;
         if cx.locks.lacks_group_at(cx.at()) {
             self.ports.set(view.addresses_to_find());
             let is_name = |seed: &String| seed.parse::<SocketAddr>().is_err();
@@ -215,14 +216,16 @@ impl Forming {
             self.ports.set_unresolved(has_unresolved);
         }
         let (joining_members, vacancy) = if cx.locks.needs_seed_check() {
-            self.ports
-                .summarize_results(|seed| seeds.live_at(seed, roster), |seed| trusts_refusal(&view, seed))
+            self.ports.summarize_results(
+                |seed| seeds.live_at(seed, member_table),
+                |seed| trusts_refusal(&view, seed),
+            )
         } else {
             (Vec::new(), Vacancy::Unknown)
         };
         // A lone member delays its readiness, because its seeds might still start. Locks need not wait for that if
         // all seeds were found closed after the join.
-        let is_alone = roster.live_count() == 1
+        let is_alone = member_table.live_count() == 1
             && seeds.are_resolved()
             && matches!(vacancy, Vacancy::At(at) if at > self.bootstrap.joined_at());
         let may_bootstrap = self.may_bootstrap(cx);
@@ -240,8 +243,8 @@ impl Forming {
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
             lacks_seeds: needs_seeds && !self.missing_seeds(&view).is_empty(),
-            seeds: if needs_seeds { Vec::from_iter(seeds.live_seeds(roster)) } else { Vec::new() },
-            is_on_network: !roster.me().address().ip().is_loopback(),
+            seeds: if needs_seeds { Vec::from_iter(seeds.live_seeds(member_table)) } else { Vec::new() },
+            is_on_network: !member_table.me().address().ip().is_loopback(),
             sees_all: self.ports.sees_all(),
             are_all_back: self.are_all_back(&view, cx.locks),
             missing_voters_heard_at: self.missing_voters_heard_at(&view, cx.locks),

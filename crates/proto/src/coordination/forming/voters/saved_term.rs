@@ -10,7 +10,7 @@ use hearsay_locks::types::VotedTerms;
 
 use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::{Liveness, MemberId};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::saved_rows::{SavedPeer, VoterNote, VoterNotes, Write};
 use crate::shared::wire::{Message, ProcessRecord, SAVED_EXITS_MAX, SavedTerm, VoterRecord};
 use crate::time::Mono;
@@ -170,7 +170,7 @@ impl SavedTerms {
             || self.left.contains(&id)
             || self.exited.contains(&id)
             || locks.counts_as_exited(id)
-            || self.records.get(&id).is_some_and(|record| record.address == view.roster.me().address())
+            || self.records.get(&id).is_some_and(|record| record.address == view.member_table.me().address())
     }
 
     fn report(&self, view: &View<'_>, locks: &Locks) -> SavedTerm {
@@ -192,7 +192,7 @@ impl Forming {
     pub(in crate::coordination::forming) fn share_saved_term(&mut self, cx: &mut Context<'_>) {
         self.saved_term.share_at = cx.now.mono + SHARING_INTERVAL;
         self.saved_term.sharing_rounds_left -= 1;
-        for to in cx.view.roster.pick_live(cx.rng, SHARING_FANOUT) {
+        for to in cx.view.member_table.pick_live(cx.rng, SHARING_FANOUT) {
             self.report_saved_term(cx, to);
         }
     }
@@ -231,12 +231,12 @@ impl Forming {
     /// Appends the row of the voter notes, if they have changed. `machine` identifies this member's machine.
     pub fn save_voter_notes(
         &mut self,
-        roster: &Roster,
+        member_table: &MemberTable,
         locks: &Locks,
         machine: Option<u64>,
         writes: &mut Vec<Write>,
     ) {
-        let notes = self.voter_notes(roster, locks, machine);
+        let notes = self.voter_notes(member_table, locks, machine);
         self.saved_term.has_news = false;
         if notes != self.saved_term.written {
             self.saved_term.written = notes.clone();
@@ -244,17 +244,18 @@ impl Forming {
         }
     }
 
-    fn voter_notes(&self, roster: &Roster, locks: &Locks, machine: Option<u64>) -> VoterNotes {
+    fn voter_notes(&self, member_table: &MemberTable, locks: &Locks, machine: Option<u64>) -> VoterNotes {
         let (saved, own) = (&self.saved_term, locks.voted_terms());
         // A working group supersedes the saved term, and all that was known about its voters.
         let newest = saved.newest.iter().chain(&own).max_by_key(|terms| terms.rank());
         let awaited = newest.filter(|_| locks.lacks_group());
         let voters = BTreeSet::from_iter(awaited.or(own.as_ref()).into_iter().flat_map(VotedTerms::voters));
         let has_exited =
-            |id| !roster.is_live(id) && (saved.exited.contains(&id) || locks.counts_as_exited(id));
+            |id| !member_table.is_live(id) && (saved.exited.contains(&id) || locks.counts_as_exited(id));
         let note = |id: MemberId| {
-            let record = self.record_of_any(roster, id);
-            let is_neighbor = record.as_ref().is_some_and(|r| r.address.ip() == roster.me().address().ip());
+            let record = self.record_of_any(member_table, id);
+            let is_neighbor =
+                record.as_ref().is_some_and(|r| r.address.ip() == member_table.me().address().ip());
             VoterNote {
                 id,
                 has_exited: awaited.is_some() && has_exited(id),

@@ -14,8 +14,9 @@ use crate::shared::member::{DECLINES_TO_VOTE, MemberId};
 /// that decline to vote are often visitors, and do not count.
 fn count_deployed(view: &View<'_>) -> Option<usize> {
     let size = view.config.deployment_size;
-    (size > 0)
-        .then(|| count_members(view.roster, size + 1, |profile| profile.revision & DECLINES_TO_VOTE == 0))
+    (size > 0).then(|| {
+        count_members(view.member_table, size + 1, |profile| profile.revision & DECLINES_TO_VOTE == 0)
+    })
 }
 
 impl Forming {
@@ -39,13 +40,13 @@ impl Forming {
 
     pub(super) fn missing_voters_heard_at(&self, view: &View<'_>, locks: &Locks) -> Time {
         let voters = locks.term().into_iter().flat_map(|term| &term.voters);
-        let missing = voters.filter(|id| !view.roster.is_live(**id));
+        let missing = voters.filter(|id| !view.member_table.is_live(**id));
         missing.map(|id| self.voters_heard_at.get(id).copied().unwrap_or(0)).min().unwrap_or(0)
     }
 
     /// Whether the quorum is lost, although the live members leave no room for a voter behind a partition.
     pub(super) fn are_all_back(&self, view: &View<'_>, locks: &Locks) -> bool {
-        let is_accounted_for = |id: &MemberId| view.roster.is_live(*id) || locks.counts_as_exited(*id);
+        let is_accounted_for = |id: &MemberId| view.member_table.is_live(*id) || locks.counts_as_exited(*id);
         locks.term().is_some_and(|term| !locks.can_decide() && term.voters.iter().all(is_accounted_for))
             && !locks.is_bootstrap_manual()
             && view.join.has_all_it_can_store

@@ -36,7 +36,7 @@ impl Gossip {
     ) -> T {
         let mut cx = PullContext {
             now: now.mono,
-            roster: &self.roster,
+            member_table: &self.member_table,
             rng: &mut self.rng,
             coordinator: self.handoff.coordinator,
             response_wait: self.detector.response_wait(None),
@@ -73,7 +73,7 @@ impl Gossip {
         if self.fits_in_datagram_to(to, wire::message_bytes(&message)) {
             self.post(to, message, class);
         } else {
-            self.transfer.send(now, to, message, &self.roster);
+            self.transfer.send(now, to, message, &self.member_table);
         }
     }
 
@@ -87,7 +87,8 @@ impl Gossip {
         is_long: bool,
     ) {
         self.record_copy_progress(from);
-        let (me, rows_max) = (self.roster.my_id(), if is_long { WRITE_ROWS_MAX } else { DATAGRAM_ROWS_MAX });
+        let (me, rows_max) =
+            (self.member_table.my_id(), if is_long { WRITE_ROWS_MAX } else { DATAGRAM_ROWS_MAX });
         let list = if log == LogId::own(me) {
             let list = self.handoff.own.list(now.mono, me, (after, until), rows_max);
             if list.until < until {
@@ -129,10 +130,15 @@ impl Gossip {
             let Some(entry) = self.store.entry_at(write.key_hash) else { continue };
             if self.updates.fits_datagram(&entry) {
                 self.post(from, Message::entry(HOP_COLD, entry), Class::Members);
-            } else if !self.transfer.is_crowded(from, &self.roster)
+            } else if !self.transfer.is_crowded(from, &self.member_table)
                 && (entry.value.len() <= PUSHED_BYTES_MAX || std::mem::take(&mut is_stalled))
             {
-                self.transfer.send(now, from, Message::WritesRecord(Record::Entry(entry)), &self.roster);
+                self.transfer.send(
+                    now,
+                    from,
+                    Message::WritesRecord(Record::Entry(entry)),
+                    &self.member_table,
+                );
             } else {
                 let ids = vec![self.store.rumor_of(&entry)];
                 self.post(from, Message::IHave { repair: false, large: true, ids }, Class::Members);

@@ -108,7 +108,7 @@ impl Gossip {
         let unread = |tail: WriteList| {
             ledger.list(now.mono, tail.log, (pulls.complete_until(tail.log), tail.until), usize::MAX)
         };
-        ledger.lists_for_grant(now.mono, self.roster.my_id(), lock).into_iter().map(unread).collect()
+        ledger.lists_for_grant(now.mono, self.member_table.my_id(), lock).into_iter().map(unread).collect()
     }
 
     /// How long this member may keep `lock` while it lacks writes. `is_fetching`: it lacks those of an earlier grant.

@@ -89,19 +89,19 @@ impl Gossip {
     pub(in crate::gossip) fn record_write_under_locks(&mut self, now: Now, entry: &Entry) {
         if self.handoff.own.holds_any() {
             let write = KeyVersion { key_hash: self.store.key_hash_of_write(entry), version: entry.version };
-            self.handoff.own.record_write(now.mono, self.roster.my_id(), write);
+            self.handoff.own.record_write(now.mono, self.member_table.my_id(), write);
         }
     }
 
     fn coordinates_handoff(&self) -> bool {
-        self.handoff.coordinator == Some(self.roster.my_id())
+        self.handoff.coordinator == Some(self.member_table.my_id())
     }
 
     /// Hands over the writes under a lock. Call it before the locks release that lock.
     pub(super) fn release_writes(&mut self, now: Now, request: u64) {
         let lock = self.handoff.requests.get(&request).map(|request| request.lock);
-        let release =
-            lock.and_then(|lock| self.handoff.own.release(now.mono, self.roster.my_id(), request, lock));
+        let release = lock
+            .and_then(|lock| self.handoff.own.release(now.mono, self.member_table.my_id(), request, lock));
         self.handoff.forget(request);
         match release {
             Some(release) if self.coordinates_handoff() => self.record_release(now, &release),
@@ -119,7 +119,7 @@ impl Gossip {
     }
 
     fn record_release(&mut self, now: Now, release: &WriteList) {
-        let me = self.roster.my_id();
+        let me = self.member_table.my_id();
         self.handoff.ledger.record_release(now.mono, me, release);
         for row in release.rows.iter().filter(|row| row.member != me) {
             if let Required::Log(until) = row.required {
@@ -146,7 +146,7 @@ impl Gossip {
             Body::Sync { .. } | Body::Handover(..) => self.pending_releases(now),
             Body::Grant { request, .. } => {
                 self.locking.locks.granted_key(to, request).map_or(Vec::new(), |lock| {
-                    self.handoff.ledger.lists_for_grant(now.mono, self.roster.my_id(), scope_of(lock))
+                    self.handoff.ledger.lists_for_grant(now.mono, self.member_table.my_id(), scope_of(lock))
                 })
             }
             _ => Vec::new(),

@@ -48,7 +48,7 @@ impl Gossip {
         let Some(until) = self.handoff.own.released_until() else { return };
         let report = LogReport { until, is_for_all_locks };
         if self.coordinates_handoff() {
-            self.record_report(now, self.roster.my_id(), report);
+            self.record_report(now, self.member_table.my_id(), report);
             self.handoff.own.confirm_until(until);
         } else {
             self.handoff.report = Some(PendingReport { report, unanswered: 0, send_at: now.mono });
@@ -66,8 +66,9 @@ impl Gossip {
         if self.handoff.own.has_unconfirmed_releases() {
             self.report_log(now, true);
         }
-        let release =
-            |report: LogReport| OwnWrites::release_of_all_locks(now.mono, self.roster.my_id(), report.until);
+        let release = |report: LogReport| {
+            OwnWrites::release_of_all_locks(now.mono, self.member_table.my_id(), report.until)
+        };
         Vec::from_iter(self.report_for_all_locks().map(release))
     }
 
@@ -128,6 +129,6 @@ impl Gossip {
     /// Whether a leaving member must keep running, because the coordinator is still copying its writes.
     pub(in crate::gossip) fn awaits_copy_of_writes(&self) -> bool {
         self.handoff.report.as_ref().is_some_and(|pending| pending.unanswered < UNANSWERED_REPORTS_MAX)
-            && self.handoff.coordinator.is_some_and(|id| self.roster.is_live(id))
+            && self.handoff.coordinator.is_some_and(|id| self.member_table.is_live(id))
     }
 }

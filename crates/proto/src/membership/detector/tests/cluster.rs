@@ -13,7 +13,7 @@ enum Wire {
 
 struct Peer {
     d: Detector,
-    roster: Roster,
+    member_table: MemberTable,
     up: bool,
     starts: Mono,
 }
@@ -41,13 +41,13 @@ impl Cluster {
         let mut members = BTreeMap::new();
         for (at, &me) in ids.iter().enumerate() {
             let own = member(at as u64 + 1, 1, me);
-            let mut roster =
-                Roster::new(RecordHasher::new("test"), own, 7, 16_384, Duration::from_secs(86_400));
+            let mut member_table =
+                MemberTable::new(RecordHasher::new("test"), own, 7, 16_384, Duration::from_secs(86_400));
             for (other, &id) in ids.iter().enumerate().filter(|(other, _)| *other != at) {
-                roster.merge(now, &member(other as u64 + 1, 1, id));
+                member_table.merge(now, &member(other as u64 + 1, 1, id));
             }
             let d = Detector::new(&config.detector, config.rtt_initial, now, &mut rng);
-            members.insert(id(me), Peer { d, roster, up: true, starts: now.mono });
+            members.insert(id(me), Peer { d, member_table, up: true, starts: now.mono });
         }
         let mut cluster = Cluster {
             members,
@@ -103,11 +103,11 @@ impl Cluster {
     fn receive_claim(&mut self, me: MemberId, claim: &Claim) {
         if claim.id == me {
             let alive = self.with(me, |m, now, _| {
-                let mine = m.roster.me().incarnation;
+                let mine = m.member_table.me().incarnation;
                 if claim.liveness == Liveness::Alive || claim.incarnation < mine {
                     return None;
                 }
-                m.roster.update_me(now.mono, |r| r.incarnation = claim.incarnation.next());
+                m.member_table.update_me(now.mono, |r| r.incarnation = claim.incarnation.next());
                 Some(Claim::plain(me, claim.incarnation.next(), Liveness::Alive))
             });
             if let Some(Some(alive)) = alive {
@@ -116,24 +116,26 @@ impl Cluster {
             return;
         }
         let hot = self.with(me, |m, now, rng| {
-            let (known, liveness) = m.roster.status(claim.id)?;
+            let (known, liveness) = m.member_table.status(claim.id)?;
             match claim.liveness {
                 Liveness::Suspect if liveness.is_live() && claim.incarnation >= known => {
-                    if m.d.handle_suspicion(now, claim, &m.roster, rng) == SuspicionOutcome::Unchanged {
+                    if m.d.handle_suspicion(now, claim, &m.member_table, rng) == SuspicionOutcome::Unchanged {
                         return None;
                     }
                     let hot = m.d.claim_of(claim.id);
-                    let _ = m.roster.merge_status(now.mono, claim.id, claim.incarnation, Liveness::Suspect);
-                    m.d.handle_member(now, claim.id, &m.roster, rng);
+                    let _ =
+                        m.member_table.merge_status(now.mono, claim.id, claim.incarnation, Liveness::Suspect);
+                    m.d.handle_member(now, claim.id, &m.member_table, rng);
                     hot
                 }
                 Liveness::Dead if liveness.is_live() => {
-                    m.d.handle_death_report(now, claim, &m.roster);
+                    m.d.handle_death_report(now, claim, &m.member_table);
                     None
                 }
                 Liveness::Alive => {
-                    let _ = m.roster.merge_status(now.mono, claim.id, claim.incarnation, Liveness::Alive);
-                    m.d.handle_member(now, claim.id, &m.roster, rng);
+                    let _ =
+                        m.member_table.merge_status(now.mono, claim.id, claim.incarnation, Liveness::Alive);
+                    m.d.handle_member(now, claim.id, &m.member_table, rng);
                     None
                 }
                 _ => None,
@@ -153,7 +155,7 @@ impl Cluster {
             Wire::Beat(beat) => {
                 let watched = self.with(me, |m, now, _| {
                     m.d.handle_sender_alive(now, from);
-                    m.d.handle_beat(now, from, &beat, &m.roster)
+                    m.d.handle_beat(now, from, &beat, &m.member_table)
                 });
                 if let Some(watched) = watched {
                     let flags = AckFlags { to_beat: true, watched, ..AckFlags::default() };
@@ -169,11 +171,13 @@ impl Cluster {
                     m.d.handle_sender_alive(now, from);
                     match message {
                         Message::Ack { seq, flags, origin } => {
-                            m.d.handle_ack(now, from, seq, &flags, origin, &m.roster);
+                            m.d.handle_ack(now, from, seq, &flags, origin, &m.member_table);
                         }
-                        Message::Ping { seq, origin } => m.d.handle_ping(now, from, seq, origin, &m.roster),
+                        Message::Ping { seq, origin } => {
+                            m.d.handle_ping(now, from, seq, origin, &m.member_table)
+                        }
                         Message::PingVia { seq, target } => {
-                            m.d.handle_ping_via(now, from, seq, target, &m.roster);
+                            m.d.handle_ping_via(now, from, seq, target, &m.member_table);
                         }
                         Message::Receipt { seq } => m.d.handle_receipt(now, from, seq),
                         _ => {}
@@ -198,7 +202,7 @@ impl Cluster {
                     self.accusations.push((self.now.mono, id));
                     let claim = self.with(me, |m, _, _| Claim {
                         id,
-                        incarnation: m.roster.status(id).map_or(Incarnation(0), |l| l.0),
+                        incarnation: m.member_table.status(id).map_or(Incarnation(0), |l| l.0),
                         liveness: Liveness::Suspect,
                         accusers: vec![Accuser::new(me, phi)],
                     });
@@ -215,10 +219,11 @@ impl Cluster {
                 DetectorAction::Declare { id } | DetectorAction::DeclareIsolated { id } => {
                     self.deaths.push((self.now.mono, me, id));
                     self.with(me, |m, now, rng| {
-                        m.roster.set_liveness(now.mono, id, Liveness::Dead);
-                        m.d.handle_member(now, id, &m.roster, rng);
+                        m.member_table.set_liveness(now.mono, id, Liveness::Dead);
+                        m.d.handle_member(now, id, &m.member_table, rng);
                     });
-                    let incarnation = self.members[&me].roster.status(id).map_or(Incarnation(0), |l| l.0);
+                    let incarnation =
+                        self.members[&me].member_table.status(id).map_or(Incarnation(0), |l| l.0);
                     if matches!(action, DetectorAction::Declare { .. }) {
                         let accusers = vec![Accuser::new(me, 0.0)];
                         self.spread(me, &Claim { id, incarnation, liveness: Liveness::Dead, accusers });
@@ -226,14 +231,14 @@ impl Cluster {
                 }
                 DetectorAction::UndoIsolated { id } => {
                     self.with(me, |m, now, rng| {
-                        m.roster.set_liveness(now.mono, id, Liveness::Alive);
-                        m.d.handle_member(now, id, &m.roster, rng);
+                        m.member_table.set_liveness(now.mono, id, Liveness::Alive);
+                        m.d.handle_member(now, id, &m.member_table, rng);
                     });
                 }
                 DetectorAction::RoundTrip { .. } | DetectorAction::ResumeJoin { .. } => {}
                 DetectorAction::ContactDue => {
                     self.with(me, |m, now, rng| {
-                        if let Some(target) = m.d.contact_target(&m.roster, rng) {
+                        if let Some(target) = m.d.contact_target(&m.member_table, rng) {
                             m.d.contact(now, target);
                         }
                     });
@@ -267,9 +272,9 @@ impl Cluster {
         self.with(me, |m, now, rng| {
             if m.starts <= now.mono {
                 m.starts = Mono::FAR;
-                m.d.start(now, &m.roster, rng);
+                m.d.start(now, &m.member_table, rng);
             } else {
-                m.d.handle_timeout(now, &m.roster, rng);
+                m.d.handle_timeout(now, &m.member_table, rng);
             }
         });
         self.drain(me);

@@ -110,7 +110,7 @@ fn d16_live_member_can_refute_two_witnesses() {
 
 #[test]
 fn d16_small_cluster_connects_all_pairs_and_large_cluster_a_stable_sample() {
-    let partners = |w: &mut World| w.d.connection_partners(&w.roster, &[]);
+    let partners = |w: &mut World| w.d.connection_partners(&w.member_table, &[]);
     let mut w = World::started(8);
     let mine = partners(&mut w);
     assert_eq!(
@@ -148,7 +148,7 @@ fn d16_ports_are_checked_only_while_there_is_one_witness() {
         let (mut w, x) = quiet(20);
         witnessed(&mut w, x, witnesses);
         let mut is_asked = || {
-            w.d.queue_port_check(id(x), &w.roster, &mut w.rng);
+            w.d.queue_port_check(id(x), &w.member_table, &mut w.rng);
             w.d.take_port_checks() == [id(x)]
         };
         (0..100).filter(|_| is_asked()).count()
@@ -157,7 +157,7 @@ fn d16_ports_are_checked_only_while_there_is_one_witness() {
     assert_eq!(asked(&[7, 8]), 0);
     let (mut w, x) = quiet(8);
     w.suspect(x, 0, &[7]);
-    w.d.queue_port_check(id(x), &w.roster, &mut w.rng);
+    w.d.queue_port_check(id(x), &w.member_table, &mut w.rng);
     assert!(w.d.take_port_checks().is_empty(), "silence alone makes no witness");
 }
 
@@ -165,7 +165,7 @@ fn d16_ports_are_checked_only_while_there_is_one_witness() {
 fn d16_reported_exit_counts_as_enough_witnesses() {
     let (mut w, x) = quiet(100);
     witnessed(&mut w, x, &[7]);
-    assert_eq!(w.d.phi(w.now, id(x), &w.roster), Some(f64::INFINITY));
+    assert_eq!(w.d.phi(w.now, id(x), &w.member_table), Some(f64::INFINITY));
     w.d.handle_exit_reported(w.now, id(x));
     assert!(declared(&mut w, x) <= MS(110));
     w.set(id(x), Liveness::Dead);

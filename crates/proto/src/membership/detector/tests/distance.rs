@@ -14,7 +14,7 @@ fn pings_per_minute(is_starved: bool) -> usize {
             world.run(MS(200));
         }
         responses.into_values().for_each(|input| world.take(input));
-        world.d.handle_timeout(world.now, &world.roster, &mut world.rng);
+        world.d.handle_timeout(world.now, &world.member_table, &mut world.rng);
         world.d.contact(world.now, id(step + 2));
         world.drain();
     }

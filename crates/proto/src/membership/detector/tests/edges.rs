@@ -26,7 +26,7 @@ fn d1_small_cluster_is_fully_connected() {
     // When the ninth member dies, every pair is an edge again.
     w.set(id(9), Liveness::Dead);
     assert_eq!(w.partners(), BTreeSet::from([id(3), id(5), id(7)]));
-    assert!(w.d.contact_target(&w.roster, &mut w.rng).is_some());
+    assert!(w.d.contact_target(&w.member_table, &mut w.rng).is_some());
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn d1_partner_is_replaced_after_two_consecutive_relayed_responses() {
 fn d1_observe_adds_a_permanent_edge_that_survives_a_restart() {
     let mut w = World::started(50);
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
-    w.d.observe(w.now, other, &w.roster).unwrap();
+    w.d.observe(w.now, other, &w.member_table).unwrap();
     w.drain();
     assert_eq!(w.partners().len(), 3);
     (51..=120).for_each(|n| w.join(n));
@@ -103,10 +103,10 @@ fn d1_observe_adds_a_permanent_edge_that_survives_a_restart() {
     w.d.unobserve(id(2_000));
     assert_eq!(w.partners().len(), 2);
     for n in 0..OBSERVED_MAX as u64 {
-        w.d.observe(w.now, id(3 + n), &w.roster).unwrap();
+        w.d.observe(w.now, id(3 + n), &w.member_table).unwrap();
     }
-    assert_eq!(w.d.observe(w.now, id(110), &w.roster), Err(TooManyObserved));
-    assert_eq!(w.d.observe(w.now, id(3), &w.roster), Ok(()));
+    assert_eq!(w.d.observe(w.now, id(110), &w.member_table), Err(TooManyObserved));
+    assert_eq!(w.d.observe(w.now, id(3), &w.member_table), Ok(()));
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn d2_extra_edges_share_the_wakeups_of_the_partners() {
     for observed in [0, 4] {
         let mut w = World::started(8);
         for n in 0..observed {
-            w.d.observe(w.now, id(2 + 2 * n), &w.roster).unwrap();
+            w.d.observe(w.now, id(2 + 2 * n), &w.member_table).unwrap();
         }
         w.run(MS(5_000));
         let from = w.log.len();
@@ -179,7 +179,7 @@ fn d2_heartbeat_interval_stays_bounded_when_edges_change() {
     for round in 0..200u64 {
         w.run(MS(137));
         let lost = w.partners().into_iter().nth((round % 4) as usize).unwrap();
-        if round % 3 == 0 && w.roster.live_count() > 20 {
+        if round % 3 == 0 && w.member_table.live_count() > 20 {
             w.set(lost, Liveness::Dead);
         }
         for (at, action) in w.log[seen..].iter().cloned() {
@@ -305,7 +305,7 @@ fn d3_recreated_edge_starts_above_its_old_sequence_numbers() {
     while !w.partners().contains(&p) {
         let other = w.partners().pop_first().unwrap();
         w.set(other, Liveness::Dead);
-        let back = w.roster.status(other).unwrap().0.0 + 1;
+        let back = w.member_table.status(other).unwrap().0.0 + 1;
         w.refute(other.0, back);
     }
     let first = w.beats_to(from, p)[0].1;
@@ -350,7 +350,7 @@ fn d3_ping_ack_reports_whether_the_prober_is_a_partner() {
         for origin in [None, Some(prober)] {
             let from = if origin.is_some() { id(50) } else { prober };
             w.log.clear();
-            w.d.handle_ping(w.now, from, 9, origin, &w.roster);
+            w.d.handle_ping(w.now, from, 9, origin, &w.member_table);
             w.drain();
             let flags = AckFlags { watched: expected, ..AckFlags::default() };
             let ack = Message::Ack { seq: 9, flags, origin };
@@ -431,14 +431,14 @@ fn j4_contacts_are_periodic_and_include_a_share_of_dead_members() {
     let mut hits = 0;
     (2..=6).for_each(|n| w.set(id(n), Liveness::Dead));
     for _ in 0..2_000 {
-        let target = w.d.contact_target(&w.roster, &mut w.rng).unwrap();
-        hits += usize::from(!w.roster.is_live(target));
+        let target = w.d.contact_target(&w.member_table, &mut w.rng).unwrap();
+        hits += usize::from(!w.member_table.is_live(target));
     }
     // 5 of 20 known members are dead, so every fourth contact goes to a dead one.
     assert!((499..=501).contains(&hits), "{hits}");
     (7..=20).for_each(|n| w.set(id(n), Liveness::Dead));
     for _ in 0..20 {
-        assert!(w.d.contact_target(&w.roster, &mut w.rng).is_some_and(|t| !w.roster.is_live(t)));
+        assert!(w.d.contact_target(&w.member_table, &mut w.rng).is_some_and(|t| !w.member_table.is_live(t)));
     }
 }
 
@@ -447,9 +447,9 @@ fn j4_small_cluster_contacts_a_member_that_never_sent_a_heartbeat() {
     let mut w = World::started(5);
     assert_eq!(w.partners(), BTreeSet::from([id(3), id(5)]));
     w.beat(4, 1);
-    assert_eq!(w.d.contact_target(&w.roster, &mut w.rng), Some(id(2)));
+    assert_eq!(w.d.contact_target(&w.member_table, &mut w.rng), Some(id(2)));
     w.beat(2, 1);
-    assert_eq!(w.d.contact_target(&w.roster, &mut w.rng), None);
+    assert_eq!(w.d.contact_target(&w.member_table, &mut w.rng), None);
 }
 
 #[test]
@@ -460,8 +460,9 @@ fn j4_revival_triggers_one_contact_to_a_dead_member_within_a_second() {
         w.down.insert(id(n));
         w.set(id(n), Liveness::Dead);
     });
-    let dead_contacts =
-        |w: &World, from: usize| w.contacts(from).iter().filter(|(_, to, _)| !w.roster.is_live(*to)).count();
+    let dead_contacts = |w: &World, from: usize| {
+        w.contacts(from).iter().filter(|(_, to, _)| !w.member_table.is_live(*to)).count()
+    };
     w.set(id(2), Liveness::Alive);
     let from = w.log.len();
     (0..3).for_each(|_| w.d.handle_revival(w.now, &mut w.rng));
@@ -498,19 +499,19 @@ fn phi_depends_on_liveness_and_monitoring() {
     w.run(MS(30_000));
     let partner = w.partners().pop_first().unwrap();
     let other = (2..50).map(id).find(|p| !w.partners().contains(p)).unwrap();
-    assert_eq!(w.d.phi(w.now, id(1), &w.roster), Some(0.0));
-    assert_eq!(w.d.phi(w.now, id(99), &w.roster), None);
-    assert_eq!(w.d.phi(w.now, other, &w.roster), None);
-    assert!(w.d.phi(w.now, partner, &w.roster).unwrap() < 8.0);
+    assert_eq!(w.d.phi(w.now, id(1), &w.member_table), Some(0.0));
+    assert_eq!(w.d.phi(w.now, id(99), &w.member_table), None);
+    assert_eq!(w.d.phi(w.now, other, &w.member_table), None);
+    assert!(w.d.phi(w.now, partner, &w.member_table).unwrap() < 8.0);
     w.down.insert(partner);
     w.run(MS(2_900));
-    assert!(w.d.phi(w.now, partner, &w.roster).unwrap() > 8.0);
+    assert!(w.d.phi(w.now, partner, &w.member_table).unwrap() > 8.0);
     w.suspect(other.0, 0, &[7, 9]);
-    assert_eq!(w.d.phi(w.now, other, &w.roster), Some(9.0));
+    assert_eq!(w.d.phi(w.now, other, &w.member_table), Some(9.0));
     w.set(other, Liveness::Dead);
-    assert_eq!(w.d.phi(w.now, other, &w.roster), Some(f64::INFINITY));
+    assert_eq!(w.d.phi(w.now, other, &w.member_table), Some(f64::INFINITY));
     w.set(other, Liveness::Left);
-    assert_eq!(w.d.phi(w.now, other, &w.roster), None);
+    assert_eq!(w.d.phi(w.now, other, &w.member_table), None);
 }
 
 #[test]
@@ -583,7 +584,7 @@ fn stop_halts_beats_and_contacts_but_pings_are_still_answered() {
     let from = w.log.len();
     w.run(MS(30_000));
     assert!(w.log[from..].is_empty(), "{:?}", &w.log[from..]);
-    w.d.handle_ping(w.now, id(4), 1, None, &w.roster);
+    w.d.handle_ping(w.now, id(4), 1, None, &w.member_table);
     w.drain();
     assert_eq!(w.log[from..].len(), 1);
     w.start();

@@ -8,7 +8,7 @@ fn isolated(members: u64, change: impl FnOnce(&mut Config)) -> World {
     w.start();
     w.run(MS(5_000));
     w.down = (2..=members).map(id).collect();
-    w.d.probe_if_live(w.now.mono, id(2), &w.roster);
+    w.d.probe_if_live(w.now.mono, id(2), &w.member_table);
     w.log.clear();
     w
 }
@@ -27,7 +27,7 @@ fn d14_peers_die_locally_one_probe_after_the_patience() {
         let mut w = isolated(3, |config| config.detector.patience = patience);
         assert_eq!(w.run_until(is_local_death), patience + MS(500));
         w.run(MS(1_000));
-        assert_eq!(w.roster.live_count(), 1);
+        assert_eq!(w.member_table.live_count(), 1);
         assert_eq!(w.logged(0, is_gossiped), [], "the last peer has no relay, but is no suspect");
     }
 }
@@ -43,7 +43,7 @@ fn d14_a_large_cluster_dies_at_a_bounded_rate() {
             let sent = w.logged(0, |a| matches!(a, DetectorAction::Send { .. })).len();
             assert!(sent < 1_200, "{sent} messages in a second");
         }
-        assert_eq!(w.roster.live_count(), 1, "of {members}");
+        assert_eq!(w.member_table.live_count(), 1, "of {members}");
     }
 }
 
@@ -84,7 +84,7 @@ fn d14_a_member_that_cannot_send_buries_its_peers_at_most_once_a_minute() {
     }
     assert_eq!(w.logged(0, is_local_death).len(), 2);
     w.run(MS(15_000));
-    assert_eq!(w.roster.live_count(), 1);
+    assert_eq!(w.member_table.live_count(), 1);
 }
 
 #[test]
@@ -92,10 +92,10 @@ fn d14_the_heal_of_a_short_outage_is_noticed_within_a_second() {
     for outage in (7_000..20_000).step_by(700).map(MS) {
         let mut w = isolated(3, |_| {});
         w.run(outage);
-        assert_eq!(w.roster.live_count(), 1);
+        assert_eq!(w.member_table.live_count(), 1);
         w.down.clear();
         w.run(MS(1_010));
-        assert_eq!(w.roster.live_count(), 3, "after {outage:?}");
+        assert_eq!(w.member_table.live_count(), 3, "after {outage:?}");
     }
 }
 
@@ -116,7 +116,7 @@ fn d14_a_survivor_keeps_the_evidence_of_exits() {
             w.run(MS(1_000));
         }
         w.run(MS(15_000));
-        assert_eq!(w.roster.live_count(), 1);
+        assert_eq!(w.member_table.live_count(), 1);
         assert!(exited.clone().all(|peer| w.d.is_exit_witnessed(peer)), "with {lost_hosts} lost hosts");
     }
 }

@@ -9,7 +9,7 @@ fn starve(world: &mut World, period: Duration, is_done: impl Fn(&World) -> bool)
         assert!(world.now.mono - began < MS(120_000));
         world.set_now(world.now.mono + period);
         std::mem::take(&mut world.inputs).into_values().for_each(|input| world.take(input));
-        world.d.handle_timeout(world.now, &world.roster, &mut world.rng);
+        world.d.handle_timeout(world.now, &world.member_table, &mut world.rng);
         world.drain();
     }
     world.now.mono - began
@@ -21,9 +21,10 @@ fn detection_times(members: u64) -> [Duration; 2] {
     let warm_at = world.now.mono + MS(20_000);
     starve(&mut world, MS(700), |world| world.now.mono >= warm_at);
     world.down.insert(id(2));
-    world.d.probe_if_live(world.now.mono, id(2), &world.roster);
-    [Liveness::Suspect, Liveness::Dead]
-        .map(|liveness| starve(&mut world, MS(700), |world| world.roster.liveness(id(2)) == Some(liveness)))
+    world.d.probe_if_live(world.now.mono, id(2), &world.member_table);
+    [Liveness::Suspect, Liveness::Dead].map(|liveness| {
+        starve(&mut world, MS(700), |world| world.member_table.liveness(id(2)) == Some(liveness))
+    })
 }
 
 #[test]

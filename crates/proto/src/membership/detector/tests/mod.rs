@@ -33,7 +33,7 @@ enum Input {
 
 pub(super) struct World {
     pub d: Detector,
-    pub roster: Roster,
+    pub member_table: MemberTable,
     pub rng: Rng,
     pub now: Now,
     pub log: Vec<(Mono, DetectorAction)>,
@@ -73,11 +73,11 @@ impl World {
         let mut rng = Rng::from_number(n);
         let now = Now { mono: Mono(1_000_000_000), wall: Wall(1_700_000_000_000) };
         let hasher = RecordHasher::new("test");
-        let roster = Roster::new(hasher, member(1, 1, 1), 7, 16_384, Duration::from_secs(86_400));
+        let member_table = MemberTable::new(hasher, member(1, 1, 1), 7, 16_384, Duration::from_secs(86_400));
         let d = Detector::new(&config.detector, config.rtt_initial, now, &mut rng);
         let mut world = World {
             d,
-            roster,
+            member_table,
             rng,
             now,
             log: Vec::new(),
@@ -100,33 +100,34 @@ impl World {
     }
 
     pub fn start(&mut self) {
-        self.d.start(self.now, &self.roster, &mut self.rng);
+        self.d.start(self.now, &self.member_table, &mut self.rng);
         self.drain();
     }
 
     pub fn join(&mut self, n: u64) {
-        self.roster.merge(self.now, &member(n, 1, n));
+        self.member_table.merge(self.now, &member(n, 1, n));
         self.changed(id(n));
     }
 
     pub fn restart(&mut self, n: u64, new: u64) {
-        self.roster.merge(self.now, &member(n, 2, new));
+        self.member_table.merge(self.now, &member(n, 2, new));
         self.changed(id(n));
         self.changed(id(new));
     }
 
     pub fn changed(&mut self, id: MemberId) {
-        self.d.handle_member(self.now, id, &self.roster, &mut self.rng);
+        self.d.handle_member(self.now, id, &self.member_table, &mut self.rng);
         self.drain();
     }
 
     pub fn set(&mut self, id: MemberId, liveness: Liveness) {
-        self.roster.set_liveness(self.now.mono, id, liveness);
+        self.member_table.set_liveness(self.now.mono, id, liveness);
         self.changed(id);
     }
 
     pub fn refute(&mut self, n: u64, incarnation: u64) {
-        let _ = self.roster.merge_status(self.now.mono, id(n), Incarnation(incarnation), Liveness::Alive);
+        let _ =
+            self.member_table.merge_status(self.now.mono, id(n), Incarnation(incarnation), Liveness::Alive);
         self.changed(id(n));
     }
 
@@ -138,9 +139,10 @@ impl World {
     }
 
     fn receive_claim(&mut self, claim: &Claim) -> SuspicionOutcome {
-        let news = self.d.handle_suspicion(self.now, claim, &self.roster, &mut self.rng);
+        let news = self.d.handle_suspicion(self.now, claim, &self.member_table, &mut self.rng);
         if news != SuspicionOutcome::Unchanged {
-            let _ = self.roster.merge_status(self.now.mono, claim.id, claim.incarnation, Liveness::Suspect);
+            let _ =
+                self.member_table.merge_status(self.now.mono, claim.id, claim.incarnation, Liveness::Suspect);
             self.changed(claim.id);
         }
         self.drain();
@@ -154,7 +156,7 @@ impl World {
             liveness: Liveness::Dead,
             accusers: vec![Accuser::new(id(by), 0.0)],
         };
-        let news = self.d.handle_death_report(self.now, &claim, &self.roster);
+        let news = self.d.handle_death_report(self.now, &claim, &self.member_table);
         self.drain();
         news
     }
@@ -166,7 +168,7 @@ impl World {
     pub fn beat_with(&mut self, from: u64, seq: u32, once: bool, deaf: bool) -> bool {
         let beat = Beat { seq, clock: Default::default(), settle_secs: 3, once, deaf, roots: None };
         self.d.handle_sender_alive(self.now, id(from));
-        let watched = self.d.handle_beat(self.now, id(from), &beat, &self.roster);
+        let watched = self.d.handle_beat(self.now, id(from), &beat, &self.member_table);
         self.drain();
         watched
     }
@@ -174,7 +176,7 @@ impl World {
     pub fn ack(&mut self, from: u64, seq: u32, to_beat: bool, watched: bool) -> AckMatch {
         let flags = AckFlags { to_beat, watched, members: Compared::Not, entries: Compared::Not };
         self.d.handle_sender_alive(self.now, id(from));
-        let matched = self.d.handle_ack(self.now, id(from), seq, &flags, None, &self.roster);
+        let matched = self.d.handle_ack(self.now, id(from), seq, &flags, None, &self.member_table);
         self.drain();
         matched
     }
@@ -197,13 +199,13 @@ impl World {
                 | DetectorAction::ResumeJoin { .. }
                 | DetectorAction::Remind { .. } => {}
                 DetectorAction::Accuse { id, phi } => {
-                    let Some((incarnation, _)) = self.roster.status(id) else { continue };
-                    let accusers = vec![Accuser::new(self.roster.my_id(), phi)];
+                    let Some((incarnation, _)) = self.member_table.status(id) else { continue };
+                    let accusers = vec![Accuser::new(self.member_table.my_id(), phi)];
                     self.receive_claim(&Claim { id, incarnation, liveness: Liveness::Suspect, accusers });
                 }
                 DetectorAction::AccuseNewcomer { id } => {
-                    let Some((incarnation, _)) = self.roster.status(id) else { continue };
-                    let accusers = vec![Accuser::refused(self.roster.my_id())];
+                    let Some((incarnation, _)) = self.member_table.status(id) else { continue };
+                    let accusers = vec![Accuser::refused(self.member_table.my_id())];
                     self.receive_claim(&Claim { id, incarnation, liveness: Liveness::Suspect, accusers });
                 }
                 DetectorAction::Declare { id } | DetectorAction::DeclareIsolated { id } => {
@@ -242,7 +244,7 @@ impl World {
         match input {
             Input::Ack { from, seq, flags } => {
                 self.d.handle_sender_alive(self.now, from);
-                self.d.handle_ack(self.now, from, seq, &flags, None, &self.roster);
+                self.d.handle_ack(self.now, from, seq, &flags, None, &self.member_table);
             }
             Input::Receipt { from, seq } => {
                 self.d.handle_sender_alive(self.now, from);
@@ -271,7 +273,7 @@ impl World {
                 let (_, input) = self.inputs.pop_first().unwrap();
                 self.take(input);
             } else {
-                self.d.handle_timeout(self.now, &self.roster, &mut self.rng);
+                self.d.handle_timeout(self.now, &self.member_table, &mut self.rng);
             }
             self.drain();
         }

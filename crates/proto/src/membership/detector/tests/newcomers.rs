@@ -15,11 +15,11 @@ fn joined(n: u64) -> World {
 
 fn join(w: &mut World, n: u64) {
     w.join(n);
-    w.d.handle_newcomer(w.now.mono, id(n), &w.roster);
+    w.d.handle_newcomer(w.now.mono, id(n), &w.member_table);
 }
 
 fn refuse(w: &mut World, n: u64, took: Duration) {
-    w.d.handle_connection_refused(w.now.mono, id(n), took, &w.roster);
+    w.d.handle_connection_refused(w.now.mono, id(n), took, &w.member_table);
     w.drain();
 }
 
@@ -36,7 +36,7 @@ fn accuse(w: &mut World, accuser: Accuser) {
 /// Silences the newcomer, probes it as after a missed heartbeat, and returns the time until it is declared dead.
 fn declared(w: &mut World) -> Duration {
     w.down.insert(id(NEW));
-    w.d.probe_if_live(w.now.mono, id(NEW), &w.roster);
+    w.d.probe_if_live(w.now.mono, id(NEW), &w.member_table);
     w.run_until(|a| *a == DetectorAction::Declare { id: id(NEW) })
 }
 
@@ -76,7 +76,7 @@ fn d21_newcomer_that_answers_behind_a_firewall_keeps_its_patience() {
         w.cut.extend(is_relayed.then_some(id(NEW)));
         refuse(&mut w, NEW, MS(1));
         w.run(MS(300));
-        assert!(w.roster.is_alive(id(NEW)));
+        assert!(w.member_table.is_alive(id(NEW)));
         w.down.insert(id(NEW));
         refuse(&mut w, NEW, MS(1));
         assert!(declared(&mut w) >= MS(4_000));
@@ -93,7 +93,7 @@ fn d21_refusal_shortens_nothing_for_an_older_connected_or_witnessed_member() {
             w.d.handle_connection(w.now, id(NEW), true);
             w.run(MS(1_500));
             w.d.handle_connection(w.now, id(NEW), false);
-            w.d.handle_connection_broken(w.now.mono, id(NEW), &w.roster);
+            w.d.handle_connection_broken(w.now.mono, id(NEW), &w.member_table);
         },
     ];
     for (number, case) in cases.into_iter().enumerate() {
@@ -130,17 +130,20 @@ fn d21_reported_refusal_leaves_only_a_newcomer_one_round_to_refute() {
 fn d21_newcomers_get_a_connection_without_waiting_for_the_next_refresh() {
     let mut w = World::started(2);
     (3..=8).for_each(|n| join(&mut w, n));
-    let partners = w.d.connection_partners(&w.roster, &[]);
+    let partners = w.d.connection_partners(&w.member_table, &[]);
     assert!((3..=8).all(|n| partners.contains(&id(n))));
 
     let mut w = World::started(20);
     for n in 21..=60 {
-        w.d.connection_partners(&w.roster, &[]);
+        w.d.connection_partners(&w.member_table, &[]);
         w.d.take_new_partners();
         join(&mut w, n);
         // The number of connections grows at these sizes.
         if ![21, 55].contains(&n) {
-            assert_eq!(w.d.take_new_partners(), w.d.connection_partners(&w.roster, &[]).contains(&id(n)));
+            assert_eq!(
+                w.d.take_new_partners(),
+                w.d.connection_partners(&w.member_table, &[]).contains(&id(n))
+            );
         }
     }
 }
@@ -150,8 +153,11 @@ fn d21_the_next_member_on_the_ring_gets_its_connection_immediately() {
     let mut w = World::started(1);
     for n in (2..=60).rev() {
         join(&mut w, n);
-        assert_eq!(w.roster.next_on_ring(), Some(id(n)));
-        assert!(w.d.take_new_partners() && w.d.connection_partners(&w.roster, &[]).contains(&id(n)), "{n}");
+        assert_eq!(w.member_table.next_on_ring(), Some(id(n)));
+        assert!(
+            w.d.take_new_partners() && w.d.connection_partners(&w.member_table, &[]).contains(&id(n)),
+            "{n}"
+        );
     }
 }
 

@@ -108,16 +108,16 @@ fn d6b_isolated_member_backs_off_and_suspects_no_peer() {
     w.run(MS(50_000));
     assert_eq!(attempts(&w)[..8], [1_500, 2_500, 3_500, 4_500, 5_500, 6_500, 7_500, 8_500]);
     assert_eq!(w.d.metrics.accusations, 0);
-    assert!(w.roster.is_alive(x));
+    assert!(w.member_table.is_alive(x));
     // D14: after the patience, the target is marked as dead locally, until any datagram arrives.
     w.run(MS(30_000));
     assert!(!w.logged(0, |a| *a == DetectorAction::DeclareIsolated { id: x }).is_empty());
     assert!(w.logged(0, |a| matches!(a, DetectorAction::Declare { .. })).is_empty());
-    assert_eq!(w.roster.liveness(x), Some(Liveness::Dead));
+    assert_eq!(w.member_table.liveness(x), Some(Liveness::Dead));
     let alone = w.logged(0, |a| matches!(a, DetectorAction::DeclareIsolated { .. })).len();
     w.d.handle_sender_alive(w.now, id(50));
     w.drain();
-    assert!(w.roster.is_alive(x));
+    assert!(w.member_table.is_alive(x));
     assert_eq!(w.logged(0, |a| matches!(a, DetectorAction::UndoIsolated { .. })).len(), alone);
     w.d.handle_sender_alive(w.now, id(50));
     assert_eq!(w.d.poll_action(), None, "taken back once");
@@ -160,14 +160,14 @@ fn d7_accusation_carries_the_measured_phi() {
     let accused = w.logged(0, |a| is_accuse(a, p));
     let DetectorAction::Accuse { phi, .. } = accused[0].1 else { panic!() };
     assert!(phi > 8.0 && phi.is_finite(), "{phi}");
-    assert_eq!(w.roster.liveness(p), Some(Liveness::Suspect));
+    assert_eq!(w.member_table.liveness(p), Some(Liveness::Suspect));
 }
 
 #[test]
 fn relays_serve_known_members_only() {
     let mut w = World::started(20);
     w.log.clear();
-    w.d.handle_ping_via(w.now, id(5), 77, id(9), &w.roster);
+    w.d.handle_ping_via(w.now, id(5), 77, id(9), &w.member_table);
     w.drain();
     let sent: Vec<DetectorAction> = w.log.iter().map(|(_, a)| a.clone()).collect();
     assert_eq!(
@@ -178,14 +178,14 @@ fn relays_serve_known_members_only() {
         ]
     );
     let flags = AckFlags { watched: true, ..AckFlags::default() };
-    let matched = w.d.handle_ack(w.now, id(9), 77, &flags, Some(id(5)), &w.roster);
+    let matched = w.d.handle_ack(w.now, id(9), 77, &flags, Some(id(5)), &w.member_table);
     assert_eq!(matched, AckMatch::Relay);
     let passed = Message::Ack { seq: 77, flags, origin: None };
     assert_eq!(w.d.poll_action(), Some(DetectorAction::Send { to: id(5), message: passed }));
     w.log.clear();
-    w.d.handle_ping_via(w.now, id(5), 78, id(900), &w.roster);
-    w.d.handle_ping_via(w.now, id(901), 79, id(9), &w.roster);
-    w.d.handle_ack(w.now, id(9), 77, &flags, Some(id(902)), &w.roster);
+    w.d.handle_ping_via(w.now, id(5), 78, id(900), &w.member_table);
+    w.d.handle_ping_via(w.now, id(901), 79, id(9), &w.member_table);
+    w.d.handle_ack(w.now, id(9), 77, &flags, Some(id(902)), &w.member_table);
     w.drain();
     assert_eq!(w.log.len(), 1, "a receipt for the known asker only: {:?}", w.log);
 }
@@ -194,17 +194,17 @@ fn relays_serve_known_members_only() {
 fn relay_forwards_only_the_ack_of_the_intended_target() {
     // Member 7 has taken over the address of dead member 9, so it receives and answers PINGs meant for 9.
     let mut w = World::started(20);
-    w.d.handle_ping_via(w.now, id(5), 77, id(9), &w.roster);
+    w.d.handle_ping_via(w.now, id(5), 77, id(9), &w.member_table);
     w.drain();
     w.log.clear();
     let flags = AckFlags::default();
-    assert_eq!(w.d.handle_ack(w.now, id(7), 77, &flags, Some(id(5)), &w.roster), AckMatch::None);
+    assert_eq!(w.d.handle_ack(w.now, id(7), 77, &flags, Some(id(5)), &w.member_table), AckMatch::None);
     w.drain();
     assert_eq!(w.log, [], "9 would count as alive for as long as 7 lives");
-    assert_eq!(w.d.handle_ack(w.now, id(9), 77, &flags, Some(id(5)), &w.roster), AckMatch::Relay);
+    assert_eq!(w.d.handle_ack(w.now, id(9), 77, &flags, Some(id(5)), &w.member_table), AckMatch::Relay);
     // A relay tracks at most `RELAYED_PINGS_MAX` PINGs.
     for seq in 0..2 * relayed::RELAYED_PINGS_MAX as u32 {
-        w.d.handle_ping_via(w.now, id(5), seq, id(9), &w.roster);
+        w.d.handle_ping_via(w.now, id(5), seq, id(9), &w.member_table);
     }
     assert_eq!(w.d.relayed.len(), relayed::RELAYED_PINGS_MAX);
 }

@@ -159,7 +159,7 @@ fn d10_isolated_member_repeats_final_pings_and_declares_no_death() {
     w.run(MS(3_000));
     w.down = (2..=100).map(id).collect();
     w.run(MS(4_000));
-    assert!(w.roster.is_live(id(x)));
+    assert!(w.member_table.is_live(id(x)));
     let asked = w.logged(0, |a| is_claims(a, id(x))).len();
     assert!(asked > 24, "again for P, and again: {asked}");
     let mut world = w;
@@ -171,7 +171,7 @@ fn d10_isolated_member_repeats_final_pings_and_declares_no_death() {
     w.suspect(x, 0, &[7, 8]);
     w.down = (2..=100).map(id).collect();
     w.run(MS(3_900));
-    assert!(w.roster.is_live(id(x)));
+    assert!(w.member_table.is_live(id(x)));
     w.run(MS(4_200));
     assert_eq!(w.logged(0, |a| *a == DetectorAction::DeclareIsolated { id: id(x) }).len(), 1);
     assert_eq!(w.d.metrics.deaths_declared, 0);
@@ -202,10 +202,10 @@ fn d10_final_pings_precede_the_death_even_after_a_pause() {
     w.suspect(x, 0, &[7, 8]);
     w.stall(MS(30_000));
     w.run(MS(400));
-    assert!(w.roster.is_live(id(x)));
+    assert!(w.member_table.is_live(id(x)));
     assert_eq!(w.logged(0, |a| is_claims(a, id(x))).len(), 4);
     w.run(MS(600));
-    assert!(!w.roster.is_live(id(x)));
+    assert!(!w.member_table.is_live(id(x)));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::{Join, JoinAction, Phase};
 use crate::rng::Rng;
 use crate::shared::join_status::JoinStatus;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Compared;
 use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, Second, Stamp};
 use peers::PeerSyncStatus;
@@ -153,9 +153,9 @@ impl Join {
     }
 
     /// Stops waiting for a cluster at the seeds, because an operator has confirmed that none runs (`L24`).
-    pub fn give_up_seeds(&mut self, roster: &Roster) {
+    pub fn give_up_seeds(&mut self, member_table: &MemberTable) {
         self.readiness.is_held = false;
-        if self.phase == Phase::Bootstrapped && self.awaits_match() && roster.live_count() == 1 {
+        if self.phase == Phase::Bootstrapped && self.awaits_match() && member_table.live_count() == 1 {
             self.become_ready();
         }
     }
@@ -194,30 +194,44 @@ impl Join {
     /// Downloads all entries again if clock skew keeps this member from comparing entries with any peer. The
     /// first download may have been empty, because members that join each other concurrently have no state to
     /// offer yet.
-    pub(super) fn pull_again_if_incomparable(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn pull_again_if_incomparable(
+        &mut self,
+        now: Mono,
+        member_table: &MemberTable,
+        rng: &mut Rng,
+    ) {
         if self.readiness.pull_at > now {
             return;
         }
         self.readiness.pull_at = Mono::FAR;
         if self.phase == Phase::Joined && !self.readiness.ready && !self.readiness.comparable {
             self.readiness.pull_at = now + PULL_RETRY_INTERVAL;
-            roster.pick(rng, 1, |_| true).into_iter().for_each(|id| self.pull_entries(now, id, roster));
+            member_table
+                .pick(rng, 1, |_| true)
+                .into_iter()
+                .for_each(|id| self.pull_entries(now, id, member_table));
         }
     }
 
     /// Handles a peer's report, in a heartbeat's ACK, of whether the entries of both members are equal. If
     /// the peer has the full state and this member does not, downloads the peer's entries. A member that
     /// restored entries from disk first gives anti-entropy time to catch up.
-    pub fn handle_compared(&mut self, now: Mono, with: MemberId, entries: Compared, roster: &Roster) {
+    pub fn handle_compared(
+        &mut self,
+        now: Mono,
+        with: MemberId,
+        entries: Compared,
+        member_table: &MemberTable,
+    ) {
         if !self.awaits_match() {
             return;
         }
         self.readiness.peers.record_comparison(now, with, entries);
         let is_due =
             self.phase == Phase::Joined && self.pull.is_none() && self.readiness.pull_ready_at <= now;
-        if is_due && self.readiness.peers.is_worth_pulling(with, roster) {
+        if is_due && self.readiness.peers.is_worth_pulling(with, member_table) {
             self.readiness.pull_ready_at = now + PULL_RETRY_INTERVAL;
-            self.pull_entries(now, with, roster);
+            self.pull_entries(now, with, member_table);
         }
     }
 
@@ -274,9 +288,15 @@ impl Join {
 
     /// Records whether a peer has the full state, as it reports in each datagram. This tells which peers may
     /// hold entries that this member lacks.
-    pub fn record_source(&mut self, id: MemberId, is_ready: bool, is_partial: bool, roster: &Roster) {
+    pub fn record_source(
+        &mut self,
+        id: MemberId,
+        is_ready: bool,
+        is_partial: bool,
+        member_table: &MemberTable,
+    ) {
         if !self.readiness.ready {
-            self.readiness.peers.sources.record(id, is_ready, is_partial, roster);
+            self.readiness.peers.sources.record(id, is_ready, is_partial, member_table);
         }
     }
 
@@ -294,16 +314,16 @@ impl Join {
 
     /// Handles an AWAITS message, in which a peer lists the dead members whose state it needs before it can
     /// become synced.
-    pub fn handle_awaits(&mut self, now: Mono, members: &[MemberId], roster: &Roster) {
+    pub fn handle_awaits(&mut self, now: Mono, members: &[MemberId], member_table: &MemberTable) {
         for &id in members.iter().filter(|_| !self.readiness.ready) {
-            self.readiness.peers.sources.record_awaited(now, id, roster);
+            self.readiness.peers.sources.record_awaited(now, id, member_table);
         }
     }
 
     /// The dead members that may hold entries that this member lacks. Includes members whose process is known
     /// to have exited.
-    pub fn dead_sources<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
-        self.readiness.peers.sources.dead(roster)
+    pub fn dead_sources<'a>(&'a self, member_table: &'a MemberTable) -> impl Iterator<Item = MemberId> + 'a {
+        self.readiness.peers.sources.dead(member_table)
     }
 
     /// Sets whether a dead member that may hold missing entries could still be running. If so, this member
@@ -377,10 +397,10 @@ impl Join {
 
     /// When [`Join::take_comparisons`] is due. It is never due for a member that is alone, unless that member
     /// has met peers before.
-    pub fn compare_at(&self, roster: &Roster) -> Mono {
+    pub fn compare_at(&self, member_table: &MemberTable) -> Mono {
         let peers = &self.readiness.peers;
         if self.awaits_match()
-            && (roster.live_count() > 1 || peers.has_matched || self.is_seed_found_by_cluster())
+            && (member_table.live_count() > 1 || peers.has_matched || self.is_seed_found_by_cluster())
         {
             peers.check_at
         } else {
@@ -395,18 +415,18 @@ impl Join {
         &mut self,
         now: Mono,
         has_met: bool,
-        roster: &Roster,
+        member_table: &MemberTable,
         rng: &mut Rng,
     ) -> Vec<MemberId> {
         let is_held = self.is_held_by_census();
         if is_held {
             self.readiness.peers.blocked_at = now;
         }
-        if self.readiness.peers.is_cold_start_complete(now, has_met, roster) && !is_held {
+        if self.readiness.peers.is_cold_start_complete(now, has_met, member_table) && !is_held {
             self.become_ready();
             return Vec::new();
         }
-        self.readiness.peers.take_due(now, self.readiness.answer_rate, roster, rng)
+        self.readiness.peers.take_due(now, self.readiness.answer_rate, member_table, rng)
     }
 
     /// Records that an entry was rejected for being ahead of the local clock. A joining member stays unsynced

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::sources::StateSources;
 use crate::rng::Rng;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Compared;
 use crate::time::Mono;
 
@@ -74,9 +74,9 @@ impl PeerSyncStatus {
     }
 
     /// Whether to download the entries of `id`. A part of the state is worth one download if no peer has more.
-    pub(super) fn is_worth_pulling(&self, id: MemberId, roster: &Roster) -> bool {
+    pub(super) fn is_worth_pulling(&self, id: MemberId, member_table: &MemberTable) -> bool {
         self.is_ready(id)
-            || self.sources.is_partial(id) && !self.has_matched && self.sources.are_all_unsynced(roster)
+            || self.sources.is_partial(id) && !self.has_matched && self.sources.are_all_unsynced(member_table)
     }
 
     /// Records the answer of `id` to a comparison. A peer that cannot compare yet, as with clock skew, may have
@@ -132,30 +132,36 @@ impl PeerSyncStatus {
         self.awaits || self.sources.had_synced
     }
 
-    fn synced_peers<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
-        self.ready.iter().filter(|(id, is_ready)| **is_ready && roster.is_live(**id)).map(|(id, _)| *id)
+    fn synced_peers<'a>(&'a self, member_table: &'a MemberTable) -> impl Iterator<Item = MemberId> + 'a {
+        self.ready.iter().filter(|(id, is_ready)| **is_ready && member_table.is_live(**id)).map(|(id, _)| *id)
     }
 
     /// Whether this member may become synced although no peer is, because enough peers have the same entries.
     /// `has_met` is whether all members at the seeds have been found.
-    pub(super) fn is_cold_start_complete(&mut self, now: Mono, has_met: bool, roster: &Roster) -> bool {
+    pub(super) fn is_cold_start_complete(
+        &mut self,
+        now: Mono,
+        has_met: bool,
+        member_table: &MemberTable,
+    ) -> bool {
         let since = self.blocked_at.max(*self.since.get_or_insert(now));
-        self.ready.retain(|id, _| roster.is_live(*id));
-        self.sessions.retain(|id, _| roster.is_live(*id));
-        self.equal.retain(|id| roster.is_live(*id));
-        self.slow_clocks.retain(|id| roster.is_live(*id));
-        if self.awaits || now < self.sources.awaited_until || self.synced_peers(roster).next().is_some() {
+        self.ready.retain(|id, _| member_table.is_live(*id));
+        self.sessions.retain(|id, _| member_table.is_live(*id));
+        self.equal.retain(|id| member_table.is_live(*id));
+        self.slow_clocks.retain(|id| member_table.is_live(*id));
+        if self.awaits || now < self.sources.awaited_until || self.synced_peers(member_table).next().is_some()
+        {
             // Peers may still copy more entries from a synced member. Forget which peers matched, and compare
             // again once no synced member is left.
             self.equal.clear();
             self.blocked_at = now;
             return false;
         }
-        let has_all =
-            has_met && self.equal.len() >= roster.live_count().saturating_sub(1).min(COLD_START_MATCHES_MAX);
+        let has_all = has_met
+            && self.equal.len() >= member_table.live_count().saturating_sub(1).min(COLD_START_MATCHES_MAX);
         let has_waited =
             (since.max(self.differed_at) + NO_DIFFERENCE_DELAY).min(since + COLD_START_TIMEOUT) <= now;
-        has_all || self.has_matched && has_waited && self.sources.are_all_unsynced(roster)
+        has_all || self.has_matched && has_waited && self.sources.are_all_unsynced(member_table)
     }
 
     /// Returns the peers to compare entries with now: one peer that has the full state, or else the peers
@@ -165,14 +171,14 @@ impl PeerSyncStatus {
         &mut self,
         now: Mono,
         answer_rate: f64,
-        roster: &Roster,
+        member_table: &MemberTable,
         rng: &mut Rng,
     ) -> Vec<MemberId> {
         let is_due = self.compare_at <= now;
         if is_due {
             let is_soon = self.since.is_none_or(|since| now < since + FAST_COMPARE_PERIOD);
             let affordable = Duration::from_secs_f64(
-                (roster.live_count() * COMPARISON_RESPONSE_BYTES) as f64 / answer_rate,
+                (member_table.live_count() * COMPARISON_RESPONSE_BYTES) as f64 / answer_rate,
             );
             self.compare_at = now
                 + if is_soon {
@@ -182,11 +188,11 @@ impl PeerSyncStatus {
                 };
         }
         self.check_at = self.compare_at;
-        let ready: Vec<MemberId> = self.synced_peers(roster).collect();
+        let ready: Vec<MemberId> = self.synced_peers(member_table).collect();
         match ready.get(rng.below(ready.len())) {
             _ if !is_due => Vec::new(),
             Some(id) => vec![*id],
-            None => roster.pick(rng, COMPARISONS_PER_ROUND_MAX, |id| !self.equal.contains(&id)),
+            None => member_table.pick(rng, COMPARISONS_PER_ROUND_MAX, |id| !self.equal.contains(&id)),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::Mono;
 
 /// When a peer reports (with AWAITS) that it needs the state of a member that is unknown here, this member
@@ -35,7 +35,13 @@ pub(super) struct StateSources {
 
 impl StateSources {
     /// Records a known member's report of whether it has the full state.
-    pub(super) fn record(&mut self, id: MemberId, is_synced: bool, is_partial: bool, roster: &Roster) {
+    pub(super) fn record(
+        &mut self,
+        id: MemberId,
+        is_synced: bool,
+        is_partial: bool,
+        member_table: &MemberTable,
+    ) {
         let status = match (is_synced, is_partial) {
             (false, _) => ReportedSyncStatus::Unsynced,
             (true, true) => ReportedSyncStatus::Partial,
@@ -43,8 +49,8 @@ impl StateSources {
         };
         self.members.insert(id, status);
         self.had_synced |= is_synced;
-        if self.members.len() > 2 * (roster.live_count() + roster.dead() + roster.left()) {
-            self.members.retain(|id, _| roster.liveness(*id).is_some());
+        if self.members.len() > 2 * (member_table.live_count() + member_table.dead() + member_table.left()) {
+            self.members.retain(|id, _| member_table.liveness(*id).is_some());
         }
     }
 
@@ -56,8 +62,8 @@ impl StateSources {
 
     /// Records that a peer is waiting for the state of `id`. This member may not know `id`, because the
     /// member list that it downloaded omits dead members.
-    pub(super) fn record_awaited(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        if roster.liveness(id).is_some() {
+    pub(super) fn record_awaited(&mut self, now: Mono, id: MemberId, member_table: &MemberTable) {
+        if member_table.liveness(id).is_some() {
             self.record_missing(id);
         } else {
             (self.had_synced, self.awaited_until) = (true, now + UNKNOWN_SOURCE_WAIT);
@@ -66,18 +72,20 @@ impl StateSources {
 
     /// The dead members that may hold entries that this member lacks. Includes members whose process is known
     /// to have exited.
-    pub(super) fn dead<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = MemberId> + 'a {
+    pub(super) fn dead<'a>(&'a self, member_table: &'a MemberTable) -> impl Iterator<Item = MemberId> + 'a {
         let may_have_more = self
             .members
             .iter()
             .filter(|(_, reported)| self.had_synced || **reported != ReportedSyncStatus::Unsynced);
-        may_have_more.map(|(id, _)| *id).filter(|id| roster.liveness(*id).is_some_and(|is| !is.is_live()))
+        may_have_more
+            .map(|(id, _)| *id)
+            .filter(|id| member_table.liveness(*id).is_some_and(|is| !is.is_live()))
     }
 
     /// Whether every live peer has reported that it does not have the full state.
-    pub(super) fn are_all_unsynced(&self, roster: &Roster) -> bool {
+    pub(super) fn are_all_unsynced(&self, member_table: &MemberTable) -> bool {
         let is_unsynced = |id| self.members.get(&id) == Some(&ReportedSyncStatus::Unsynced);
-        roster.live_ids().all(|id| id == roster.my_id() || is_unsynced(id) || self.is_partial(id))
+        member_table.live_ids().all(|id| id == member_table.my_id() || is_unsynced(id) || self.is_partial(id))
     }
 
     pub(super) fn is_partial(&self, id: MemberId) -> bool {

@@ -264,7 +264,7 @@ fn join_call_ends_when_its_seed_turns_out_to_be_the_member_itself() {
     w.start_by(1, vec![seed(own), dead], 1);
     assert_eq!(w.peers[1].count(ended(true)), before);
     let (now, p) = (w.now, &mut w.peers[1]);
-    p.join.handle_own_datagram(now, own, &p.roster, &mut p.rng);
+    p.join.handle_own_datagram(now, own, &p.member_table, &mut p.rng);
     w.drain(1);
     assert_eq!(w.peers[1].count(ended(true)), before + 1);
 }
@@ -338,7 +338,7 @@ fn member_may_serve_after_10_s_if_no_process_runs_at_its_seeds() {
     let both = Seed { name: "api.example:1".into(), addresses: Ok(vec![address(0), address(1)]) };
     for n in 0..2 {
         let (now, p) = (w.now, &mut w.peers[n]);
-        p.join.refresh(now, vec![both.clone()], &p.roster, &mut p.rng);
+        p.join.refresh(now, vec![both.clone()], &p.member_table, &mut p.rng);
         assert!(!p.join.is_ready());
     }
     w.run_for(S);
@@ -351,7 +351,9 @@ fn hello_looped_back_by_a_load_balancer_marks_the_member_as_a_seed() {
     w.add();
     w.start(0, vec![seed(address(9))]);
     w.run_for(2 * S);
-    assert!(w.peers[0].waits_for_seeds() && !w.peers[0].join.silent_seeds(&w.peers[0].roster).is_empty());
+    assert!(
+        w.peers[0].waits_for_seeds() && !w.peers[0].join.silent_seeds(&w.peers[0].member_table).is_empty()
+    );
     let hellos = w.peers[0].join.metrics.hellos_sent;
     while w.peers[0].join.metrics.hellos_sent == hellos {
         w.run_for(10 * MS);
@@ -359,7 +361,7 @@ fn hello_looped_back_by_a_load_balancer_marks_the_member_as_a_seed() {
     // The balancer sends the HELLO back, from an address of its own.
     let (now, p) = (w.now, &mut w.peers[0]);
     p.join.handle_looped_hello(now.mono, address(77));
-    assert_eq!(p.join.silent_seeds(&p.roster), []);
+    assert_eq!(p.join.silent_seeds(&p.member_table), []);
     let census = p.census(|_| SeedState::Silent);
     assert_eq!((census.reached(), census.missing()), (1, vec![]));
     assert!(!p.join.is_ready(), "others may be behind the balancer, too");
@@ -390,7 +392,7 @@ fn restored_member_needs_a_match_no_older_than_its_start() {
 
     let (unsynced, later) = (MemberId(9), Now { wall: Wall(now.wall.0 + 30_000), ..now });
     p.join.record_peer_synced(unsynced, false);
-    p.join.handle_compared(now.mono, unsynced, crate::shared::wire::Compared::Not, &p.roster);
+    p.join.handle_compared(now.mono, unsynced, crate::shared::wire::Compared::Not, &p.member_table);
     assert_eq!([now, later].map(|at| p.join.settle_secs(at, unsynced)), [0, 11], "its clock may be slow");
     p.join.record_declined_session(unsynced);
     assert_eq!(p.join.settle_secs(later, unsynced), 3);
@@ -487,18 +489,18 @@ fn seed_may_respond_from_a_different_address() {
     let now = w.now;
     let virtual_ip = address(99);
     w.start(1, vec![seed(virtual_ip)]);
-    let (from, record) = (address(0), w.peers[0].roster.me());
+    let (from, record) = (address(0), w.peers[0].member_table.me());
     let p = &mut w.peers[1];
-    p.join.handle_challenge(now, from, record.id(), 77, &p.roster);
+    p.join.handle_challenge(now, from, record.id(), 77, &p.member_table);
     let hello = p.join.poll_action();
     assert!(
         matches!(&hello, Some(JoinAction::SendTo { to, message: Message::Hello { cookie: 77, .. } }) if *to == from),
         "{hello:?}"
     );
     // Only one unexpected address is answered per HELLO, so forged CHALLENGEs cannot amplify traffic.
-    p.join.handle_challenge(now, address(98), MemberId(5), 78, &p.roster);
+    p.join.handle_challenge(now, address(98), MemberId(5), 78, &p.member_table);
     assert_eq!(p.join.poll_action(), None);
-    let verdict = p.join.handle_welcome(now, from, &record, &[], &cluster(), &p.roster);
+    let verdict = p.join.handle_welcome(now, from, &record, &[], &cluster(), &p.member_table);
     assert_eq!(verdict, WelcomeVerdict::Join);
     assert_eq!(p.join.phase(), Phase::PullingMembers);
 }
@@ -512,12 +514,12 @@ fn challenge_of_one_seed_does_not_count_for_a_silent_seed() {
     let (now, p) = (w.now, &mut w.peers[0]);
     // The second seed shares its port, and responds from another one.
     let from = SocketAddr::new(address(99).ip(), 40_000);
-    p.join.handle_challenge(now, from, MemberId(5), 77, &p.roster);
+    p.join.handle_challenge(now, from, MemberId(5), 77, &p.member_table);
     assert_eq!(p.join.pending[&from].target, address(99));
     assert!(p.join.poll_action().is_some());
     // It responds again after its HELLO has expired.
     p.join.pending.remove(&address(99));
-    p.join.handle_challenge(now, address(99), MemberId(5), 78, &p.roster);
+    p.join.handle_challenge(now, address(99), MemberId(5), 78, &p.member_table);
     assert_eq!(p.join.poll_action(), None);
     assert_eq!(p.join.pending[&address(98)].answers, 0);
 }
@@ -678,7 +680,7 @@ fn restart_with_an_earlier_clock_renews_the_generation() {
         w.run_for(5 * S);
         let p = &w.peers[n];
         assert_eq!(p.phase(), Phase::Joined, "same address: {same_address}");
-        assert_eq!(p.roster.me().profile.generation, Generation(5_001));
+        assert_eq!(p.member_table.me().profile.generation, Generation(5_001));
         assert_eq!(p.count(|a| matches!(a, JoinAction::Renew { .. })), 1);
         assert_eq!(p.count(|a| matches!(a, JoinAction::Ended { .. })), 1);
         assert!(w.sees(0, [0, n].into_iter()));
@@ -708,8 +710,8 @@ fn late_rejection_of_the_previous_generation_is_ignored() {
 fn forgotten_member_is_challenged_and_readmitted() {
     let mut w = World::joined(13, 3, 100 * MS);
     w.run_for(4 * S);
-    let me = w.peers[0].roster.me();
-    w.peers[0].roster = Roster::new(hasher_of(&w), me, 1, 100, S);
+    let me = w.peers[0].member_table.me();
+    w.peers[0].member_table = MemberTable::new(hasher_of(&w), me, 1, 100, S);
     w.send(2, address(0), Message::Ping { seq: 1, origin: None });
     w.run_for(100 * MS);
     assert_eq!(w.peers[2].readmitted, 1);
@@ -721,8 +723,8 @@ fn forgotten_member_is_challenged_and_readmitted() {
 fn forgotten_member_retries_hello_at_most_every_100_ms() {
     let mut w = World::joined(13, 3, 100 * MS);
     w.run_for(4 * S);
-    let me = w.peers[0].roster.me();
-    w.peers[0].roster = Roster::new(hasher_of(&w), me, 1, 100, S);
+    let me = w.peers[0].member_table.me();
+    w.peers[0].member_table = MemberTable::new(hasher_of(&w), me, 1, 100, S);
     let before = w.peers[2].join.metrics.hellos_sent;
     for _ in 0..100 {
         // The challenge arrives, and the answer to it is lost.
@@ -740,7 +742,7 @@ fn forgotten_member_retries_hello_at_most_every_100_ms() {
 }
 
 fn hasher_of(w: &World) -> crate::shared::record::RecordHasher {
-    w.peers[0].roster.hasher().clone()
+    w.peers[0].member_table.hasher().clone()
 }
 
 fn at(ms: u64) -> Now {
@@ -771,16 +773,31 @@ fn forged_or_expired_cookie_only_gets_a_challenge() {
     w.start(0, vec![]);
     let victim = member("v", 5, 5, address(66));
     let p = &mut w.peers[0];
-    let first = p.join.handle_hello(at(30_000), 0, true, &victim, Some(&cluster()), &p.roster, &mut p.rng);
+    let first =
+        p.join.handle_hello(at(30_000), 0, true, &victim, Some(&cluster()), &p.member_table, &mut p.rng);
     let HelloVerdict::Reply { message: Message::Challenge { cookie } } = first else { panic!("{first:?}") };
     for (when, cookie) in [(30_000, cookie ^ 1), (121_000, cookie)] {
-        let verdict =
-            p.join.handle_hello(at(when), cookie, true, &victim, Some(&cluster()), &p.roster, &mut p.rng);
+        let verdict = p.join.handle_hello(
+            at(when),
+            cookie,
+            true,
+            &victim,
+            Some(&cluster()),
+            &p.member_table,
+            &mut p.rng,
+        );
         assert!(matches!(verdict, HelloVerdict::Reply { message: Message::Challenge { .. } }), "{verdict:?}");
     }
     assert_eq!(p.join.metrics.cookies_refused, 2);
-    let good =
-        p.join.handle_hello(at(119_000), cookie, true, &victim, Some(&cluster()), &p.roster, &mut p.rng);
+    let good = p.join.handle_hello(
+        at(119_000),
+        cookie,
+        true,
+        &victim,
+        Some(&cluster()),
+        &p.member_table,
+        &mut p.rng,
+    );
     assert_eq!(good, HelloVerdict::Accept { spread: true });
 }
 
@@ -799,7 +816,7 @@ fn nothing_is_amplified_before_the_address_is_proven() {
         let hello = Message::Hello { cookie: i % 3, spread: true, member: unknown.clone() };
         came += message_bytes(&hello);
         let verdict =
-            p.join.handle_hello(now, i % 3, true, &unknown, Some(&cluster()), &p.roster, &mut p.rng);
+            p.join.handle_hello(now, i % 3, true, &unknown, Some(&cluster()), &p.member_table, &mut p.rng);
         let reply = match verdict {
             HelloVerdict::Reply { message } => Some(message),
             HelloVerdict::Drop => None,
@@ -831,9 +848,9 @@ fn unsolicited_handshake_messages_and_pages_are_ignored() {
     let unknown = member("s", 5, 5, address(66));
     let now = w.now;
     let p = &mut w.peers[1];
-    let verdict = p.join.handle_welcome(now, address(66), &unknown, &[], &cluster(), &p.roster);
+    let verdict = p.join.handle_welcome(now, address(66), &unknown, &[], &cluster(), &p.member_table);
     assert_eq!(verdict, WelcomeVerdict::Ignored);
-    p.join.handle_challenge(now, address(66), MemberId(5), 1, &p.roster);
+    p.join.handle_challenge(now, address(66), MemberId(5), 1, &p.member_table);
     assert_eq!(p.join.poll_action(), None, "a forged CHALLENGE makes me send nothing");
     let page = Page {
         tree: Tree::Members,
@@ -843,14 +860,14 @@ fn unsolicited_handshake_messages_and_pages_are_ignored() {
         records: Default::default(),
         claims: Vec::new(),
     };
-    let from = p.roster.my_id();
-    assert_eq!(p.join.handle_page(now, from, &page, &p.roster), PullProgress::Ignored);
+    let from = p.member_table.my_id();
+    assert_eq!(p.join.handle_page(now, from, &page, &p.member_table), PullProgress::Ignored);
     let twin = Member { profile: member("m1", 1, 9, address(9)).profile, ..unknown };
-    p.join.handle_refusal(now, address(66), &twin, &p.roster);
+    p.join.handle_refusal(now, address(66), &twin, &p.member_table);
     assert_eq!(p.phase(), Phase::Joined, "a forged refusal stops nobody");
 }
 
-/// Creates one running member whose roster has `count` other members that do not exist.
+/// Creates one running member whose member table has `count` other members that do not exist.
 fn crowd(count: usize, seed_number: u64) -> World {
     let mut w = World::new(seed_number);
     w.config.datagram_bytes_per_second_max = 10_000_000;
@@ -859,7 +876,7 @@ fn crowd(count: usize, seed_number: u64) -> World {
     let now = w.now;
     for i in 0..count {
         let other = member(&format!("other{i}"), 5, 1 << 32 | i as u64, address(1000 + i));
-        w.peers[0].roster.merge(now, &other);
+        w.peers[0].member_table.merge(now, &other);
     }
     // `join_crowd` makes the joining member pull from the only real member.
     w.config.join_timeout = S;
@@ -870,13 +887,13 @@ fn join_crowd(w: &mut World) -> bool {
     let n = w.add();
     let now = w.now;
     w.start(n, vec![seed(address(0))]);
-    let record = w.peers[0].roster.me();
+    let record = w.peers[0].member_table.me();
     // Inject a WELCOME without suggested peers, so that the seed itself is the source.
-    let joiner = w.peers[n].roster.me();
-    w.peers[0].roster.merge(now, &joiner);
+    let joiner = w.peers[n].member_table.me();
+    w.peers[0].member_table.merge(now, &joiner);
     let p = &mut w.peers[n];
-    p.join.handle_welcome(now, address(0), &record, &[], &cluster(), &p.roster);
-    p.roster.merge(now, &record);
+    p.join.handle_welcome(now, address(0), &record, &[], &cluster(), &p.member_table);
+    p.member_table.merge(now, &record);
     w.drain(n);
     let until = w.now.mono + 60 * S;
     w.run_until(until, |w| w.peers[n].phase() == Phase::Joined)
@@ -891,7 +908,7 @@ fn member_list_of_1000_arrives_by_datagram_despite_lost_pages() {
         w.lose_pages_only = true;
         assert!(join_crowd(&mut w));
         let p = &w.peers[1];
-        assert_eq!(p.roster.live_count(), 1_002, "loss {loss}");
+        assert_eq!(p.member_table.live_count(), 1_002, "loss {loss}");
         assert!(w.biggest <= w.config.max_payload(), "{}", w.biggest);
         let distinct: BTreeSet<u64> = p.pages.iter().map(|(from, _)| *from).collect();
         if loss == 0.0 {
@@ -909,7 +926,7 @@ fn member_list_uses_a_stream_only_above_200_members() {
         let mut w = crowd(count, 18);
         assert!(join_crowd(&mut w));
         let p = &w.peers[1];
-        assert_eq!(p.roster.live_count(), count + 2);
+        assert_eq!(p.member_table.live_count(), count + 2);
         let pulled = p.count(|a| matches!(a, JoinAction::PullStream { tree: Tree::Members, .. }));
         assert_eq!(pulled, usize::from(stream), "{count} members");
     }
@@ -957,7 +974,7 @@ fn a_source_that_dies_is_replaced_by_another_member() {
         JoinAction::PullStream { to, .. } => Some(*to),
         _ => None,
     });
-    let dead = (0..4).find(|&m| Some(w.peers[m].roster.my_id()) == source).unwrap();
+    let dead = (0..4).find(|&m| Some(w.peers[m].member_table.my_id()) == source).unwrap();
     w.peers[dead].up = false;
     w.break_after = None;
     let until = w.now.mono + 30 * S;
@@ -979,7 +996,7 @@ fn pull_continues_promptly_after_the_source_restarts() {
     assert!(w.run_until(until, |w| w.peers[n].entries.len() > 100));
     w.peers[0].up = false;
     w.break_after = None;
-    let later = w.peers[0].roster.me().profile.generation.0 + 1;
+    let later = w.peers[0].member_table.me().profile.generation.0 + 1;
     let next = w.add_as(member("m0", later, 2_000, address(0)), address(0));
     w.fill(next, 2_000, 1_000);
     w.start(next, vec![seed(address(n))]);
@@ -996,23 +1013,23 @@ fn restarted_fallback_source_is_pulled_from_under_its_new_id() {
     let (now, p) = (w.now, &mut w.peers[n]);
     let (welcomer, source) = (member("w", 5, 80, address(8)), member("x", 5, 90, address(9)));
     let named = [(source.id(), source.address())];
-    p.join.handle_welcome(now, address(8), &welcomer, &named, &cluster(), &p.roster);
-    p.roster.merge(now, &welcomer);
-    p.join.handle_welcome(now, address(9), &source, &[], &cluster(), &p.roster);
-    p.roster.merge(now, &source);
+    p.join.handle_welcome(now, address(8), &welcomer, &named, &cluster(), &p.member_table);
+    p.member_table.merge(now, &welcomer);
+    p.join.handle_welcome(now, address(9), &source, &[], &cluster(), &p.member_table);
+    p.member_table.merge(now, &source);
     let page =
         |tree, last| Page { tree, from: 0, next: 0, last, records: Default::default(), claims: Vec::new() };
-    p.join.handle_page(now, source.id(), &page(Tree::Members, true), &p.roster);
+    p.join.handle_page(now, source.id(), &page(Tree::Members, true), &p.member_table);
     let again = member("w", 6, 81, address(8));
-    p.roster.merge(now, &again);
+    p.member_table.merge(now, &again);
     p.join.handle_gone(now, welcomer.id());
     while p.join.poll_action().is_some() {}
     // The source is still joining and has no list, so the pull falls back to the seed.
-    p.join.handle_page(now, source.id(), &page(Tree::Entries, false), &p.roster);
+    p.join.handle_page(now, source.id(), &page(Tree::Entries, false), &p.member_table);
     let asked = std::iter::from_fn(|| p.join.poll_action()).collect::<Vec<_>>();
     let hello = |a: &JoinAction| matches!(a, JoinAction::SendTo { message: Message::Hello { .. }, .. });
     assert!(asked.iter().all(hello) && asked.len() == 1, "nothing for a run that is over: {asked:?}");
-    p.join.handle_welcome(now, address(8), &again, &[], &cluster(), &p.roster);
+    p.join.handle_welcome(now, address(8), &again, &[], &cluster(), &p.member_table);
     let asked = std::iter::from_fn(|| p.join.poll_action()).collect::<Vec<_>>();
     assert!(matches!(asked[..], [JoinAction::PullStream { to, .. }] if to == again.id()), "{asked:?}");
 }
@@ -1026,11 +1043,11 @@ fn concurrent_joiners_are_referred_to_the_same_source() {
         w.run_for(S / 2);
     }
     let (mut now, p) = (w.now, &mut w.peers[0]);
-    let mut first_of = |now, id, state| match p.join.welcome(now, MemberId(id), state, &p.roster, &mut p.rng)
-    {
-        Some(Message::Welcome { peers, .. }) => peers[0].0,
-        other => panic!("{other:?}"),
-    };
+    let mut first_of =
+        |now, id, state| match p.join.welcome(now, MemberId(id), state, &p.member_table, &mut p.rng) {
+            Some(Message::Welcome { peers, .. }) => peers[0].0,
+            other => panic!("{other:?}"),
+        };
     let first: Vec<MemberId> = (0..16).map(|id| first_of(now, 1_000_000 + id, 1_000)).collect();
     assert!(first.iter().all(|id| *id == first[0]), "{first:?}");
     let asked_itself = first_of(now, first[0].0, 1_000);
@@ -1078,7 +1095,7 @@ fn member_pages_carry_suspicions_and_fit_their_size_limits() {
             accusers: vec![accuser, accuser],
         })
     };
-    let pages = p.join.serve_pull(at(1), Tree::Members, 0, usize::MAX, &p.roster, &claim);
+    let pages = p.join.serve_pull(at(1), Tree::Members, 0, usize::MAX, &p.member_table, &claim);
     assert_eq!(pages.len(), PAGES_PER_PULL);
     for message in &pages {
         assert!(message_bytes(message) <= w.config.max_payload());
@@ -1086,7 +1103,7 @@ fn member_pages_carry_suspicions_and_fit_their_size_limits() {
         let suspects = page.records.members().iter().filter(|m| m.id().0 % 2 == 0);
         assert_eq!(suspects.count(), page.claims.len());
     }
-    assert!(p.join.serve_pull(at(1), Tree::Entries, 0, usize::MAX, &p.roster, &claim).is_empty());
-    assert!(p.join.serve_pull(at(1), Tree::Members, 0, 500, &p.roster, &claim).is_empty());
-    assert_eq!(p.join.serve_pull(at(1), Tree::Members, 0, 3_000, &p.roster, &claim).len(), 2);
+    assert!(p.join.serve_pull(at(1), Tree::Entries, 0, usize::MAX, &p.member_table, &claim).is_empty());
+    assert!(p.join.serve_pull(at(1), Tree::Members, 0, 500, &p.member_table, &claim).is_empty());
+    assert_eq!(p.join.serve_pull(at(1), Tree::Members, 0, 3_000, &p.member_table, &claim).len(), 2);
 }

@@ -1,4 +1,4 @@
-//! A simulated network of members, each with a roster, `Join`, `Transfer` and a minimal stand-in for the
+//! A simulated network of members, each with a member table, `Join`, `Transfer` and a minimal stand-in for the
 //! engine.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +18,9 @@ use crate::shared::budget::{Budget, Class};
 use crate::shared::config::{Config, Seed};
 use crate::shared::entry::{Entry, Version};
 use crate::shared::member::{Generation, Incarnation, Liveness, Member, MemberId, Profile};
+use crate::shared::member_table::{MemberTable, Merged};
 use crate::shared::output::StreamId;
 use crate::shared::record::{Record, RecordHasher, RumorId, Tree};
-use crate::shared::roster::{Merged, Roster};
 use crate::shared::wire::{Cluster, Message, Page, message_bytes};
 use crate::time::{Mono, Now, Stamp, Wall};
 
@@ -60,7 +60,7 @@ pub(super) struct Peer {
     pub(super) up: bool,
     pub(super) accepts_streams: bool,
     pub(super) island: u8,
-    pub(super) roster: Roster,
+    pub(super) member_table: MemberTable,
     pub(super) join: Join,
     pub(super) forming: Forming,
     config: Config,
@@ -85,7 +85,7 @@ impl Peer {
     pub(super) fn view(&self) -> View<'_> {
         View {
             config: &self.config,
-            roster: &self.roster,
+            member_table: &self.member_table,
             seeds: self.join.seeds(),
             observed: &NoObservations,
             join: self.join.status(),
@@ -183,7 +183,7 @@ impl World {
         let n = self.peers.len();
         let mut rng = Rng::from_number(self.rng.u64());
         let hasher = RecordHasher::new("test");
-        let roster = Roster::new(hasher, me, rng.u64(), 16_384, Duration::from_secs(86_400));
+        let member_table = MemberTable::new(hasher, me, rng.u64(), 16_384, Duration::from_secs(86_400));
         let mut join = Join::new(&self.config, self.now, &mut rng);
         join.restore_cluster(1);
         self.peers.push(Peer {
@@ -192,7 +192,7 @@ impl World {
             up: true,
             accepts_streams: true,
             island: 0,
-            roster,
+            member_table,
             join,
             forming: Forming::new(&self.config, self.now),
             config: self.config.clone(),
@@ -228,7 +228,7 @@ impl World {
 
     pub(super) fn start_by(&mut self, n: usize, seeds: Vec<Seed>, asked: usize) {
         let p = &mut self.peers[n];
-        p.join.start(self.now, seeds, asked, &p.roster, &mut p.rng);
+        p.join.start(self.now, seeds, asked, &p.member_table, &mut p.rng);
         self.drain(n);
     }
 
@@ -239,7 +239,7 @@ impl World {
             let version = Version { stamp: Stamp(i as u64 + 1), writer: MemberId(7) };
             let value = vec![i as u8; bytes].into();
             let entry = Entry { key: key.as_bytes().into(), value, version, tombstone: false, ttl_ms: None };
-            let key_hash = self.peers[n].roster.hasher().key_hash(key.as_bytes());
+            let key_hash = self.peers[n].member_table.hasher().key_hash(key.as_bytes());
             self.peers[n].entries.insert(key_hash, Arc::new(entry));
         }
     }
@@ -281,11 +281,11 @@ impl World {
     fn timeout(&mut self, n: usize) {
         let now = self.now;
         let p = &mut self.peers[n];
-        p.join.handle_timeout(now, &p.roster, &mut p.rng);
-        p.transfer.handle_timeout(now, &p.roster);
+        p.join.handle_timeout(now, &p.member_table, &mut p.rng);
+        p.transfer.handle_timeout(now, &p.member_table);
         if let Some(every) = p.contact_every.filter(|_| p.contact_at <= now.mono) {
             p.contact_at = now.mono + every;
-            p.join.contact_seed(now, &p.roster, &mut p.rng);
+            p.join.contact_seed(now, &p.member_table, &mut p.rng);
         }
         self.drain(n);
         self.same_time = if self.last_timeout == now.mono { self.same_time + 1 } else { 0 };
@@ -298,7 +298,7 @@ impl World {
     }
 
     pub(super) fn send(&mut self, n: usize, to: SocketAddr, message: Message) {
-        let (from, sender) = (self.peers[n].bound, self.peers[n].roster.my_id());
+        let (from, sender) = (self.peers[n].bound, self.peers[n].member_table.my_id());
         let bytes = message_bytes(&message);
         if n == 0 {
             self.datagrams += 1;
@@ -349,7 +349,7 @@ impl World {
             }
             Event::Closed { at, stream } => {
                 let p = &mut self.peers[at];
-                p.transfer.handle_closed(now, stream, &p.roster);
+                p.transfer.handle_closed(now, stream, &p.member_table);
                 self.drain(at);
             }
             Event::Frame { at, stream, sender, message } => {
@@ -357,10 +357,10 @@ impl World {
                     return;
                 }
                 let p = &mut self.peers[at];
-                if p.roster.liveness(sender).is_none() {
-                    p.transfer.refuse(now, stream, &p.roster);
+                if p.member_table.liveness(sender).is_none() {
+                    p.transfer.refuse(now, stream, &p.member_table);
                 } else {
-                    match p.transfer.handle_message(now, stream, sender, message, &p.roster) {
+                    match p.transfer.handle_message(now, stream, sender, message, &p.member_table) {
                         Delivered::Page(page) => self.page(at, sender, &page, true),
                         Delivered::Nothing => {}
                         other => panic!("{other:?}"),
@@ -374,9 +374,9 @@ impl World {
     fn merge(&mut self, n: usize, record: &Member) -> Merged {
         let now = self.now;
         let p = &mut self.peers[n];
-        let merged = p.roster.merge(now, record);
+        let merged = p.member_table.merge(now, record);
         match merged {
-            Merged::MyName => p.join.handle_name_rival(now, record, &p.roster),
+            Merged::MyName => p.join.handle_name_rival(now, record, &p.member_table),
             Merged::Replaced { old, .. } => p.join.handle_gone(now, old),
             _ => {}
         }
@@ -386,7 +386,7 @@ impl World {
     fn page(&mut self, n: usize, from: MemberId, page: &Page, stream: bool) {
         let now = self.now;
         let p = &mut self.peers[n];
-        if p.join.handle_page(now, from, page, &p.roster) == PullProgress::Ignored {
+        if p.join.handle_page(now, from, page, &p.member_table) == PullProgress::Ignored {
             return;
         }
         p.pages.push((page.from, stream));
@@ -394,7 +394,7 @@ impl World {
             self.merge(n, member);
         }
         for entry in page.records.entries() {
-            let key_hash = self.peers[n].roster.hasher().key_hash(entry.key);
+            let key_hash = self.peers[n].member_table.hasher().key_hash(entry.key);
             self.peers[n].entries.insert(key_hash, entry.to_entry().into());
         }
     }
@@ -403,10 +403,10 @@ impl World {
         self.merge(n, record);
         let now = self.now;
         let p = &mut self.peers[n];
-        if p.roster.get(record.id()).is_none() {
+        if p.member_table.get(record.id()).is_none() {
             return;
         }
-        if let Some(welcome) = p.join.welcome(now, record.id(), 0, &p.roster, &mut p.rng) {
+        if let Some(welcome) = p.join.welcome(now, record.id(), 0, &p.member_table, &mut p.rng) {
             self.send(n, record.address(), welcome);
         }
         if spread {
@@ -420,7 +420,7 @@ impl World {
             return;
         }
         let p = &self.peers[n];
-        let known = p.roster.iter().filter(|m| m.id() != p.roster.my_id());
+        let known = p.member_table.iter().filter(|m| m.id() != p.member_table.my_id());
         let all: Vec<SocketAddr> = known.map(|m| m.address()).collect();
         for to in all {
             self.send(n, to, Message::member(0, record.clone()));
@@ -430,12 +430,12 @@ impl World {
     fn datagram(&mut self, n: usize, from: SocketAddr, sender: MemberId, message: Message) {
         let now = self.now;
         let p = &mut self.peers[n];
-        if sender == p.roster.my_id() {
-            p.join.handle_own_datagram(now, from, &p.roster, &mut p.rng);
+        if sender == p.member_table.my_id() {
+            p.join.handle_own_datagram(now, from, &p.member_table, &mut p.rng);
             return;
         }
         p.join.handle_sender_alive(now, sender);
-        let known = p.roster.liveness(sender).is_some();
+        let known = p.member_table.liveness(sender).is_some();
         match message {
             Message::Hello { cookie, spread, member } => {
                 match p.join.handle_hello(
@@ -444,7 +444,7 @@ impl World {
                     spread,
                     &member,
                     Some(&cluster()),
-                    &p.roster,
+                    &p.member_table,
                     &mut p.rng,
                 ) {
                     HelloVerdict::Accept { spread } => self.admit(n, &member, spread),
@@ -452,9 +452,11 @@ impl World {
                     HelloVerdict::Drop => {}
                 }
             }
-            Message::Challenge { cookie } => p.join.handle_challenge(now, from, sender, cookie, &p.roster),
+            Message::Challenge { cookie } => {
+                p.join.handle_challenge(now, from, sender, cookie, &p.member_table)
+            }
             Message::Welcome { member, peers } => {
-                let verdict = p.join.handle_welcome(now, from, &member, &peers, &cluster(), &p.roster);
+                let verdict = p.join.handle_welcome(now, from, &member, &peers, &cluster(), &p.member_table);
                 p.contacts += usize::from(verdict == WelcomeVerdict::Contact);
                 p.readmitted += usize::from(verdict == WelcomeVerdict::Readmitted);
                 if verdict != WelcomeVerdict::Ignored {
@@ -462,7 +464,7 @@ impl World {
                 }
             }
             Message::Record { hop: HOP_REFUSED, record: Record::Member(m) } => {
-                p.join.handle_refusal(now, from, &m, &p.roster);
+                p.join.handle_refusal(now, from, &m, &p.member_table);
             }
             _ if !known => {
                 if let Some(challenge) = p.join.challenge(now, from, sender) {
@@ -477,14 +479,14 @@ impl World {
             }
             Message::Ping { seq, .. } => {
                 let ack = Message::Ack { seq, flags: Default::default(), origin: None };
-                let to = p.roster.profile(sender).unwrap().address;
+                let to = p.member_table.profile(sender).unwrap().address;
                 self.send(n, to, ack);
             }
             Message::Ack { seq, .. } => _ = p.join.handle_ack(sender, seq),
             Message::Pull { tree, cursor } => {
                 let allowance = p.budget.available(now.mono, Class::Members);
-                let pages = p.join.serve_pull(now, tree, cursor, allowance, &p.roster, &|_| None);
-                let to = p.roster.profile(sender).unwrap().address;
+                let pages = p.join.serve_pull(now, tree, cursor, allowance, &p.member_table, &|_| None);
+                let to = p.member_table.profile(sender).unwrap().address;
                 for page in pages {
                     let bytes = message_bytes(&page) + 36 + 28;
                     assert!(self.peers[n].budget.try_spend(now.mono, Class::Members, bytes));
@@ -510,7 +512,7 @@ impl World {
                         self.send(n, to, message);
                     }
                     JoinAction::PullStream { tree, address, cursor, .. } => {
-                        p.transfer.pull(now, *tree, *address, *cursor, &p.roster);
+                        p.transfer.pull(now, *tree, *address, *cursor, &p.member_table);
                     }
                     JoinAction::Admit { member, spread } => {
                         let (member, spread) = (member.clone(), *spread);
@@ -518,14 +520,15 @@ impl World {
                     }
                     JoinAction::Renew { generation } => {
                         let id = MemberId(p.rng.u64().max(1));
-                        p.roster.replace_own_instance(now.mono, *generation, id);
+                        p.member_table.replace_own_instance(now.mono, *generation, id);
                     }
                     _ => {}
                 }
                 self.peers[n].log.push((now.mono, action));
                 continue;
             }
-            let mut source = Served { now, join: &mut p.join, roster: &p.roster, entries: &p.entries };
+            let mut source =
+                Served { now, join: &mut p.join, member_table: &p.member_table, entries: &p.entries };
             let Some(action) = p.transfer.poll_action(now, &mut p.budget, &mut source) else { return };
             match action {
                 transfer::TransferAction::Open { stream, to } => {
@@ -567,23 +570,23 @@ impl World {
             self.push(LATENCY, Event::Closed { at, stream: theirs });
             return;
         }
-        let sender = self.peers[n].roster.my_id();
+        let sender = self.peers[n].member_table.my_id();
         self.push(LATENCY, Event::Frame { at, stream: theirs, sender, message });
         self.push(LATENCY, Event::Writable { at: n, stream });
     }
 
-    /// Whether the live members in the roster of `n` are exactly `ids`.
+    /// Whether the live members in the member table of `n` are exactly `ids`.
     pub(super) fn sees(&self, n: usize, ids: impl Iterator<Item = usize>) -> bool {
-        let view: BTreeSet<MemberId> = self.peers[n].roster.live_ids().collect();
-        view == ids.map(|m| self.peers[m].roster.my_id()).collect()
+        let view: BTreeSet<MemberId> = self.peers[n].member_table.live_ids().collect();
+        view == ids.map(|m| self.peers[m].member_table.my_id()).collect()
     }
 
     /// The members that `n` knows directly or transitively.
     pub(super) fn reached_from(&self, n: usize) -> BTreeSet<MemberId> {
-        let mut reached = BTreeSet::from([self.peers[n].roster.my_id()]);
+        let mut reached = BTreeSet::from([self.peers[n].member_table.my_id()]);
         loop {
-            let views = self.peers.iter().filter(|p| reached.contains(&p.roster.my_id()));
-            let next: BTreeSet<MemberId> = views.flat_map(|p| p.roster.live_ids()).collect();
+            let views = self.peers.iter().filter(|p| reached.contains(&p.member_table.my_id()));
+            let next: BTreeSet<MemberId> = views.flat_map(|p| p.member_table.live_ids()).collect();
             if next == reached {
                 return reached;
             }
@@ -604,7 +607,7 @@ fn deadline(p: &Peer) -> Mono {
 struct Served<'a> {
     now: Now,
     join: &'a mut Join,
-    roster: &'a Roster,
+    member_table: &'a MemberTable,
     entries: &'a BTreeMap<u64, Arc<Entry>>,
 }
 
@@ -614,7 +617,7 @@ impl transfer::StreamSource for Served<'_> {
     }
     fn page(&mut self, tree: Tree, from: u64, bytes_max: usize) -> Page {
         if tree == Tree::Members {
-            return self.join.members_page(self.now, from, bytes_max, self.roster, &|_| None);
+            return self.join.members_page(self.now, from, bytes_max, self.member_table, &|_| None);
         }
         let mut page =
             Page { tree, from, next: u64::MAX, last: true, records: Default::default(), claims: Vec::new() };

@@ -8,8 +8,8 @@ use crate::replication::relay::pace::SEND_INTERVAL_MAX;
 use crate::replication::relay::records::WriteQueue;
 use crate::replication::relay::{Relay, collector};
 use crate::shared::member::{COLLECTS_BATCHES, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::record::Record;
-use crate::shared::roster::Roster;
 use crate::shared::wire::{BATCH_BYTES_MAX, append_to_batch, record_message_bytes};
 use crate::time::Mono;
 
@@ -40,7 +40,12 @@ impl Batches {
     }
 
     /// The path for a batch of the writes in `queue`, or `None` if they should be sent in datagrams.
-    fn choose_path(&mut self, now: Mono, queue: &WriteQueue, roster: &Roster) -> Option<BatchPath> {
+    fn choose_path(
+        &mut self,
+        now: Mono,
+        queue: &WriteQueue,
+        member_table: &MemberTable,
+    ) -> Option<BatchPath> {
         let queued = queue.queued_bytes();
         if queue.has_large {
             return Some(BatchPath::Tree);
@@ -49,32 +54,32 @@ impl Batches {
             return None;
         }
         if self.writes_fast(now, queued) {
-            return self.can_batch(now, roster).then_some(BatchPath::Tree);
+            return self.can_batch(now, member_table).then_some(BatchPath::Tree);
         }
         let wants_collector = !queue.is_urgent
             && self.load.is_busy(now)
             && self.written.per_second_with(now, queued) >= BUSY_BATCHING_BYTES_PER_SECOND_MIN;
         if !wants_collector
-            || !self.all_members_have(COLLECTS_BATCHES, roster)
-            || !self.can_batch(now, roster)
+            || !self.all_members_have(COLLECTS_BATCHES, member_table)
+            || !self.can_batch(now, member_table)
         {
             return None;
         }
-        let prompt = collector::candidates(roster).find_map(|id| {
-            if id == roster.my_id() {
+        let prompt = collector::candidates(member_table).find_map(|id| {
+            if id == member_table.my_id() {
                 return Some(BatchPath::Tree);
             }
             self.probe(now, id);
-            (self.health(roster, id) == LinkHealth::Good).then_some(BatchPath::Collector(id))
+            (self.health(member_table, id) == LinkHealth::Good).then_some(BatchPath::Collector(id))
         });
-        prompt.or_else(|| self.choose_slow_collector(now, roster).map(BatchPath::Collector))
+        prompt.or_else(|| self.choose_slow_collector(now, member_table).map(BatchPath::Collector))
     }
 
     /// The least delayed of the collectors, if all are slow. They are then probably short of CPU, and
     /// datagrams would cost them more.
-    fn choose_slow_collector(&mut self, now: Mono, roster: &Roster) -> Option<MemberId> {
-        let (_, collector) = collector::candidates(roster)
-            .filter(|id| roster.is_alive(*id) && self.health(roster, *id) == LinkHealth::Lagging)
+    fn choose_slow_collector(&mut self, now: Mono, member_table: &MemberTable) -> Option<MemberId> {
+        let (_, collector) = collector::candidates(member_table)
+            .filter(|id| member_table.is_alive(*id) && self.health(member_table, *id) == LinkHealth::Lagging)
             .filter_map(|id| Some((self.links.get(&id)?.ack_delay(now)?, id)))
             .min_by_key(|(delay, _)| *delay)?;
         // Slow collectors deliver fewer records, which must not look like a quiet cluster.
@@ -98,11 +103,18 @@ impl Batches {
     }
 
     /// Queues a batch that this member has created, for delivery to all other members.
-    fn queue_new(&mut self, now: Mono, roster: &Roster, entries: Vec<u8>, count: usize, path: BatchPath) {
+    fn queue_new(
+        &mut self,
+        now: Mono,
+        member_table: &MemberTable,
+        entries: Vec<u8>,
+        count: usize,
+        path: BatchPath,
+    ) {
         let batch = self.keep(entries.into(), count, now);
         match path {
             BatchPath::Tree => {
-                let span = span_of_all_except(roster.my_id());
+                let span = span_of_all_except(member_table.my_id());
                 self.to_route.push_back(BatchDelivery { batch, span, may_bypass: true });
             }
             BatchPath::Collector(id) => {
@@ -115,13 +127,18 @@ impl Batches {
 impl Relay {
     /// Whether a local entry that is too large for a datagram should be sent in a batch. If not, the caller
     /// gossips it as a rumor (`R6`).
-    pub fn should_batch_large_entry(&mut self, now: Mono, record: &Record, roster: &Roster) -> bool {
+    pub fn should_batch_large_entry(
+        &mut self,
+        now: Mono,
+        record: &Record,
+        member_table: &MemberTable,
+    ) -> bool {
         let bytes = record_message_bytes(record);
         if bytes > BATCH_BYTES_MAX {
             return false;
         }
         let is_wanted = self.batches.writes_fast(now, self.own_entries.queued_bytes())
-            && self.batches.can_batch(now, roster);
+            && self.batches.can_batch(now, member_table);
         if !is_wanted {
             self.batches.written.count(now, bytes);
         }
@@ -130,16 +147,17 @@ impl Relay {
 
     /// Packs the queued local writes into as many full batches as possible. Call this after
     /// [`Relay::put_entry`].
-    pub fn make_full_batches(&mut self, now: Mono, roster: &Roster) {
-        while self.own_entries.queued_bytes() >= BATCH_BYTES_MAX && self.batches.can_batch(now, roster) {
-            self.make_batch(now, roster, BatchPath::Tree);
+    pub fn make_full_batches(&mut self, now: Mono, member_table: &MemberTable) {
+        while self.own_entries.queued_bytes() >= BATCH_BYTES_MAX && self.batches.can_batch(now, member_table)
+        {
+            self.make_batch(now, member_table, BatchPath::Tree);
         }
     }
 
     /// Creates a batch of the collected entries and the queued local writes.
-    fn make_batch(&mut self, now: Mono, roster: &Roster, path: BatchPath) {
+    fn make_batch(&mut self, now: Mono, member_table: &MemberTable, path: BatchPath) {
         if !self.collector.has_room_for(self.own_entries.queued_bytes()) {
-            self.forward_collected(now, roster);
+            self.forward_collected(now, member_table);
         }
         let (mut entries, collected) = self.collector.take_entries();
         let collected_bytes = entries.len();
@@ -154,7 +172,7 @@ impl Relay {
         self.pace.count_sent(now, count, 0);
         let batches = &mut self.batches;
         batches.written.count(now, entries.len() - collected_bytes);
-        batches.queue_new(now, roster, entries, collected + count, path);
+        batches.queue_new(now, member_table, entries, collected + count, path);
         batches.mark_unsent(since, count);
         batches.restart_interval(now);
         self.trim_batches(now);
@@ -162,19 +180,19 @@ impl Relay {
 
     /// Creates a batch of only the collected entries, if there are any. The interval between batches does not
     /// restart, or frequent calls would postpone the local writes forever.
-    pub(super) fn forward_collected(&mut self, now: Mono, roster: &Roster) {
+    pub(super) fn forward_collected(&mut self, now: Mono, member_table: &MemberTable) {
         if self.collector.is_empty() {
             return;
         }
         let (entries, count) = self.collector.take_entries();
-        self.batches.queue_new(now, roster, entries, count, BatchPath::Tree);
+        self.batches.queue_new(now, member_table, entries, count, BatchPath::Tree);
         self.batches.mark_unsent(now, 0);
         self.trim_batches(now);
     }
 
     /// Creates a partly filled batch, if entries are waiting and the previous batch is old enough.
-    pub(super) fn make_partial_batch(&mut self, now: Mono, roster: &Roster) {
-        let own_path = self.batches.choose_path(now, &self.own_entries, roster);
+    pub(super) fn make_partial_batch(&mut self, now: Mono, member_table: &MemberTable) {
+        let own_path = self.batches.choose_path(now, &self.own_entries, member_table);
         self.own_entries.is_for_batches = own_path.is_some();
         // Collected entries never go to another collector, or they could circle between two of them.
         let path = if self.collector.is_empty() { own_path } else { Some(BatchPath::Tree) };
@@ -188,9 +206,9 @@ impl Relay {
             return;
         }
         if own_path.is_some() {
-            self.make_batch(now, roster, path);
+            self.make_batch(now, member_table, path);
         } else {
-            self.forward_collected(now, roster);
+            self.forward_collected(now, member_table);
             self.batches.restart_interval(now);
         }
     }
@@ -206,9 +224,20 @@ impl Relay {
     }
 
     /// Counts consecutive entries of one `writer` in a received batch toward the cluster's load (`T19`).
-    pub fn count_batch_arrival(&mut self, now: Mono, roster: &Roster, writer: MemberId, entries: usize) {
-        if writer != roster.my_id() && self.batches.load.is_new_batch_writer(writer) {
-            self.batches.load.count(now, entries, self.pace.arrivals.per_second(now), roster.live_count());
+    pub fn count_batch_arrival(
+        &mut self,
+        now: Mono,
+        member_table: &MemberTable,
+        writer: MemberId,
+        entries: usize,
+    ) {
+        if writer != member_table.my_id() && self.batches.load.is_new_batch_writer(writer) {
+            self.batches.load.count(
+                now,
+                entries,
+                self.pace.arrivals.per_second(now),
+                member_table.live_count(),
+            );
         }
     }
 }

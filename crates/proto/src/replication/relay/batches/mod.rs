@@ -15,9 +15,9 @@ use super::records::RelayRecord;
 use super::{Relay, tree};
 use crate::shared::bulk::BulkStreams;
 use crate::shared::member::{MemberId, TAKES_BATCHES};
+use crate::shared::member_table::{MemberTable, ring_position};
 use crate::shared::output::StreamId;
 use crate::shared::record::Record;
-use crate::shared::roster::{Roster, ring_position};
 use crate::shared::wire::{Span, decode_batch};
 use crate::time::Mono;
 
@@ -112,55 +112,60 @@ impl Batches {
         batch
     }
 
-    fn health(&self, roster: &Roster, id: MemberId) -> LinkHealth {
-        let takes_batches = roster.profile(id).is_some_and(|profile| profile.revision & TAKES_BATCHES != 0);
+    fn health(&self, member_table: &MemberTable, id: MemberId) -> LinkHealth {
+        let takes_batches =
+            member_table.profile(id).is_some_and(|profile| profile.revision & TAKES_BATCHES != 0);
         match self.links.get(&id).map(|link| link.health) {
             _ if !takes_batches => LinkHealth::Blocked,
             None if self.links.len() >= LINKS_MAX => LinkHealth::Blocked,
-            None | Some(LinkHealth::Good) if roster.is_alive(id) => LinkHealth::Good,
+            None | Some(LinkHealth::Good) if member_table.is_alive(id) => LinkHealth::Good,
             Some(LinkHealth::Blocked) => LinkHealth::Blocked,
             _ => LinkHealth::Lagging,
         }
     }
 
-    fn all_members_have(&mut self, capability: u64, roster: &Roster) -> bool {
-        self.common_capabilities.take_if(|(changes, _)| *changes != roster.changes());
+    fn all_members_have(&mut self, capability: u64, member_table: &MemberTable) -> bool {
+        self.common_capabilities.take_if(|(changes, _)| *changes != member_table.changes());
         let (_, bits) = self.common_capabilities.get_or_insert_with(|| {
-            (roster.changes(), roster.live_profiles().fold(u64::MAX, |bits, profile| bits & profile.revision))
+            (
+                member_table.changes(),
+                member_table.live_profiles().fold(u64::MAX, |bits, profile| bits & profile.revision),
+            )
         });
         *bits & capability != 0
     }
 
     /// Whether batching is possible: all members support it, and at least one of the next few members on the
     /// ring of member IDs is reachable by stream.
-    fn can_batch(&mut self, now: Mono, roster: &Roster) -> bool {
-        let mut others = next_on_ring(roster).peekable();
+    fn can_batch(&mut self, now: Mono, member_table: &MemberTable) -> bool {
+        let mut others = next_on_ring(member_table).peekable();
         let mut is_reached = others.peek().is_none();
         for id in others {
             self.probe(now, id);
-            is_reached |= self.health(roster, id) != LinkHealth::Blocked;
+            is_reached |= self.health(member_table, id) != LinkHealth::Blocked;
         }
-        is_reached && self.all_members_have(TAKES_BATCHES, roster)
+        is_reached && self.all_members_have(TAKES_BATCHES, member_table)
     }
 
     /// Whether this member would forward the batches of other writers promptly. A leaving member may stop
     /// before it has.
-    fn can_collect(&mut self, now: Mono, roster: &Roster) -> bool {
-        roster.is_live(roster.my_id())
+    fn can_collect(&mut self, now: Mono, member_table: &MemberTable) -> bool {
+        member_table.is_live(member_table.my_id())
             && self.oldest_unsent().is_none_or(|since| now < since + COLLECTOR_BACKLOG_MAX)
-            && self.can_batch(now, roster)
+            && self.can_batch(now, member_table)
     }
 
     /// Copies each batch that a collector is slow to acknowledge to one more peer. Its entries then survive
     /// if this member crashes before it bypasses the collector (`T19`).
-    fn back_up_late_batches(&mut self, now: Mono, roster: &Roster) {
+    fn back_up_late_batches(&mut self, now: Mono, member_table: &MemberTable) {
         let mut late = Vec::new();
         for (&id, link) in &mut self.links {
             late.extend(from_fn(|| link.take_due_backup(now)).map(|batch| (id, batch)));
         }
         for (collector, batch) in late {
             let first_with = |health| {
-                next_on_ring(roster).find(|id| *id != collector && self.health(roster, *id) == health)
+                next_on_ring(member_table)
+                    .find(|id| *id != collector && self.health(member_table, *id) == health)
             };
             if let Some(id) = first_with(LinkHealth::Good).or_else(|| first_with(LinkHealth::Lagging)) {
                 self.links.entry(id).or_default().push(BatchCopy {
@@ -181,10 +186,11 @@ impl Batches {
 
     /// Splits the range of members that need a batch into halves. The first member of each half is sent the
     /// batch, and forwards it to the rest of its half (`T16`).
-    fn route(&mut self, now: Mono, roster: &Roster, delivery: &BatchDelivery) {
-        let members = ring_indexes_in(roster, delivery.span);
+    fn route(&mut self, now: Mono, member_table: &MemberTable, delivery: &BatchDelivery) {
+        let members = ring_indexes_in(member_table, delivery.span);
         let middle = members.start + members.len() / 2;
-        let Some(second) = roster.live_at(middle).filter(|_| !members.is_empty()).map(ring_position) else {
+        let Some(second) = member_table.live_at(middle).filter(|_| !members.is_empty()).map(ring_position)
+        else {
             return;
         };
         let Span { first, last } = delivery.span;
@@ -195,15 +201,22 @@ impl Batches {
         // If two members share the range's first ring position, the first half is empty. Skip that half,
         // because its end would precede its start, which denotes the whole ring.
         for (members, span) in halves.into_iter().skip(usize::from(second == first)) {
-            let candidates = members.take(FORWARDER_CANDIDATES).filter_map(|index| roster.live_at(index));
-            let candidates: Vec<MemberId> = candidates.filter(|id| *id != roster.my_id()).collect();
-            self.route_half(now, roster, &candidates, BatchDelivery { span, ..delivery.clone() });
+            let candidates =
+                members.take(FORWARDER_CANDIDATES).filter_map(|index| member_table.live_at(index));
+            let candidates: Vec<MemberId> = candidates.filter(|id| *id != member_table.my_id()).collect();
+            self.route_half(now, member_table, &candidates, BatchDelivery { span, ..delivery.clone() });
         }
     }
 
-    fn route_half(&mut self, now: Mono, roster: &Roster, candidates: &[MemberId], half: BatchDelivery) {
+    fn route_half(
+        &mut self,
+        now: Mono,
+        member_table: &MemberTable,
+        candidates: &[MemberId],
+        half: BatchDelivery,
+    ) {
         candidates.iter().for_each(|id| self.probe(now, *id));
-        let first_with = |health| candidates.iter().position(|id| self.health(roster, *id) == health);
+        let first_with = |health| candidates.iter().position(|id| self.health(member_table, *id) == health);
         let Some(head) = first_with(LinkHealth::Good).or_else(|| first_with(LinkHealth::Lagging)) else {
             if !candidates.is_empty() {
                 self.by_datagram.push_back(half);
@@ -212,7 +225,7 @@ impl Batches {
         };
         for (index, &id) in candidates.iter().enumerate().take(head + 1) {
             let (place, last) = (ring_position(id), half.span.last);
-            if self.health(roster, id) == LinkHealth::Blocked {
+            if self.health(member_table, id) == LinkHealth::Blocked {
                 let span = if index == head { Span { first: place, last } } else { span_of_member(id) };
                 self.by_datagram.push_back(BatchDelivery { span, ..half.clone() });
                 continue;
@@ -268,14 +281,14 @@ fn span_of_all_except(id: MemberId) -> Span {
 }
 
 /// The next few live members after this one on the ring.
-fn next_on_ring(roster: &Roster) -> impl Iterator<Item = MemberId> + '_ {
-    let others = ring_indexes_in(roster, span_of_all_except(roster.my_id()));
-    others.take(FORWARDER_CANDIDATES).filter_map(|index| roster.live_at(index))
+fn next_on_ring(member_table: &MemberTable) -> impl Iterator<Item = MemberId> + '_ {
+    let others = ring_indexes_in(member_table, span_of_all_except(member_table.my_id()));
+    others.take(FORWARDER_CANDIDATES).filter_map(|index| member_table.live_at(index))
 }
 
 /// The indexes, in ring order, of the live members whose positions lie in `span`.
-fn ring_indexes_in(roster: &Roster, span: Span) -> Range<usize> {
-    let (first, count) = tree::live_members(roster, span);
+fn ring_indexes_in(member_table: &MemberTable, span: Span) -> Range<usize> {
+    let (first, count) = tree::live_members(member_table, span);
     first..first + count
 }
 
@@ -295,27 +308,29 @@ impl Relay {
 
     /// Handles a batch that arrived on `stream`, and queues its acknowledgement for
     /// [`Relay::take_due_batch_acks`].
-    pub fn handle_batch(&mut self, now: Mono, roster: &Roster, stream: StreamId, task: BatchTask) {
+    pub fn handle_batch(&mut self, now: Mono, member_table: &MemberTable, stream: StreamId, task: BatchTask) {
         let is_refused = match task {
             BatchTask::Store | BatchTask::Forward { count: 0, .. } => false,
             BatchTask::Refuse => true,
-            BatchTask::Forward { entries, count, span } if span != span_of_all_except(roster.my_id()) => {
+            BatchTask::Forward { entries, count, span }
+                if span != span_of_all_except(member_table.my_id()) =>
+            {
                 let batch = self.batches.keep(entries, count, now);
                 self.batches.to_route.push_back(BatchDelivery { batch, span, may_bypass: true });
                 self.trim_batches(now);
                 false
             }
-            BatchTask::Forward { .. } if !self.batches.can_collect(now, roster) => true,
+            BatchTask::Forward { .. } if !self.batches.can_collect(now, member_table) => true,
             BatchTask::Forward { entries, count, .. } => {
                 if !self.collector.has_room_for(entries.len()) {
-                    self.forward_collected(now, roster);
+                    self.forward_collected(now, member_table);
                 }
                 return self.collector.add(stream, &entries, count);
             }
         };
         // An acknowledgement applies to the oldest message of its stream, so it must not overtake another.
         if self.collector.has_batch_from(stream) {
-            self.forward_collected(now, roster);
+            self.forward_collected(now, member_table);
         }
         self.collector.acknowledge(stream, is_refused);
     }
@@ -357,36 +372,36 @@ impl Relay {
     pub fn send_batches(
         &mut self,
         now: Mono,
-        roster: &Roster,
+        member_table: &MemberTable,
         own_records_from: Mono,
         streams: &mut dyn BulkStreams,
     ) {
-        self.make_partial_batch(now, roster);
+        self.make_partial_batch(now, member_table);
         if self.batches.is_empty() && self.batches.links.is_empty() {
             return;
         }
-        self.batches.back_up_late_batches(now, roster);
+        self.batches.back_up_late_batches(now, member_table);
         loop {
             while own_records_from <= now
                 && let Some(delivery) = self.batches.to_route.pop_front()
             {
-                self.batches.route(now, roster, &delivery);
+                self.batches.route(now, member_table, &delivery);
             }
-            self.serve_links(now, roster, streams);
+            self.serve_links(now, member_table, streams);
             if own_records_from > now || self.batches.to_route.is_empty() {
                 break;
             }
         }
-        self.split_batches(now, roster);
+        self.split_batches(now, member_table);
         self.trim_batches(now);
     }
 
     /// Sends the next batch to each peer. If a peer is gone, unreachable or slow, other members take over the
     /// forwarding of its batches (`T18`).
-    fn serve_links(&mut self, now: Mono, roster: &Roster, streams: &mut dyn BulkStreams) {
+    fn serve_links(&mut self, now: Mono, member_table: &MemberTable, streams: &mut dyn BulkStreams) {
         let Batches { links, to_route, by_datagram, unsent, .. } = &mut self.batches;
         links.retain(|&id, link| {
-            let is_live = roster.is_live(id);
+            let is_live = member_table.is_live(id);
             let was_good = is_live && link.health == LinkHealth::Good;
             if !is_live || !link.connect(now, id, streams) {
                 self.metrics.peers_bypassed += u64::from(was_good);
@@ -416,18 +431,18 @@ impl Relay {
 
     /// Splits the batches that no stream can carry into single records, which are relayed by datagram. Pauses
     /// while too many records are queued.
-    fn split_batches(&mut self, now: Mono, roster: &Roster) {
+    fn split_batches(&mut self, now: Mono, member_table: &MemberTable) {
         while self.peers.copies + self.forward_queue.len() < QUEUED_DATAGRAM_RECORDS_MAX
             && let Some(BatchDelivery { batch, span, .. }) = self.batches.by_datagram.pop_front()
         {
             self.batches.unsent.remove(&batch.number);
             let is_silent = |id| self.peers.is_silent(now, id);
-            if span.first == span.last && tree::member_at(roster, span.first).is_none_or(is_silent) {
+            if span.first == span.last && tree::member_at(member_table, span.first).is_none_or(is_silent) {
                 continue;
             }
             for entry in decode_batch(&batch.entries).unwrap_or_default() {
                 let entry = Arc::new(entry.to_entry());
-                let (id, record) = (roster.hasher().entry_rumor(&entry), Record::Entry(entry));
+                let (id, record) = (member_table.hasher().entry_rumor(&entry), Record::Entry(entry));
                 if self.carries(&record) {
                     self.queue_forward(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));
                 }
@@ -458,7 +473,7 @@ impl Relay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::relay::tests::{entry, roster};
+    use crate::replication::relay::tests::{entry, member_table};
     use crate::shared::config::Config;
     use crate::shared::wire::BATCH_BYTES_MAX;
 
@@ -466,10 +481,10 @@ mod tests {
     fn a_batch_does_not_circle_between_members_that_share_places() {
         let places = [100, 200, 300, 300, 400, 500, 500];
         let members: Vec<MemberId> = (1..).zip(places).map(|(n, place)| MemberId(n << 32 | place)).collect();
-        let roster_of = |id| {
+        let member_table_of = |id| {
             let mut members = members.clone();
             members.sort_by_key(|other| *other != id);
-            roster(&members)
+            member_table(&members)
         };
         for &writer in &members {
             let (mut forwarders, mut copies) = (vec![(writer, span_of_all_except(writer))], 0);
@@ -477,7 +492,7 @@ mod tests {
                 let (mut batches, batch) = (Batches::default(), Batch { count: 1, ..Batch::default() });
                 batches.route(
                     Mono(0),
-                    &roster_of(id),
+                    &member_table_of(id),
                     &BatchDelivery { batch: batch.into(), span, may_bypass: true },
                 );
                 for (to, link) in &mut batches.links {
@@ -492,42 +507,43 @@ mod tests {
     }
 
     /// A relay with the member table of a collector, and a batch of `bytes` bytes that it should collect.
-    fn collector(bytes: usize) -> (Relay, Roster, impl Fn() -> BatchTask) {
-        let roster = roster(&[MemberId(100), MemberId(200), MemberId(300)]);
-        let span = span_of_all_except(roster.my_id());
+    fn collector(bytes: usize) -> (Relay, MemberTable, impl Fn() -> BatchTask) {
+        let member_table = member_table(&[MemberId(100), MemberId(200), MemberId(300)]);
+        let span = span_of_all_except(member_table.my_id());
         let task = move || BatchTask::Forward { entries: vec![0; bytes].into(), count: 1, span };
-        (Relay::new(&Config::lan()), roster, task)
+        (Relay::new(&Config::lan()), member_table, task)
     }
 
     #[test]
     fn a_collector_acknowledges_the_batches_of_a_stream_in_order() {
-        let ((mut relay, roster, task), stream) = (collector(100), StreamId(1));
-        relay.handle_batch(Mono(0), &roster, stream, task());
+        let ((mut relay, member_table, task), stream) = (collector(100), StreamId(1));
+        relay.handle_batch(Mono(0), &member_table, stream, task());
         assert_eq!(relay.take_due_batch_acks(), []);
-        relay.handle_batch(Mono(0), &roster, stream, BatchTask::Refuse);
+        relay.handle_batch(Mono(0), &member_table, stream, BatchTask::Refuse);
         assert_eq!(relay.take_due_batch_acks(), [(stream, false), (stream, true)]);
         assert_eq!(relay.batches.to_route.len(), 1);
     }
 
     #[test]
     fn a_collector_refuses_batches_that_it_cannot_send() {
-        let ((mut relay, roster, task), stream) = (collector(100), StreamId(1));
-        relay.handle_batch(Mono(0), &roster, stream, task());
-        relay.make_partial_batch(Mono(0), &roster);
-        relay.handle_batch(Mono(0) + COLLECTOR_BACKLOG_MAX, &roster, stream, task());
+        let ((mut relay, member_table, task), stream) = (collector(100), StreamId(1));
+        relay.handle_batch(Mono(0), &member_table, stream, task());
+        relay.make_partial_batch(Mono(0), &member_table);
+        relay.handle_batch(Mono(0) + COLLECTOR_BACKLOG_MAX, &member_table, stream, task());
         assert_eq!(relay.take_due_batch_acks(), [(stream, false), (stream, true)]);
     }
 
     #[test]
     fn full_collected_batches_do_not_postpone_the_writes_of_the_collector() {
-        let (mut relay, roster, task) = collector(BATCH_BYTES_MAX);
+        let (mut relay, member_table, task) = collector(BATCH_BYTES_MAX);
         relay.batches.written.count(Mono(0), 1_000_000);
         for ms in 0..=10 {
-            let (now, record) = (Mono(0) + Duration::from_millis(ms), entry("own", ms + 1, roster.my_id()));
+            let (now, record) =
+                (Mono(0) + Duration::from_millis(ms), entry("own", ms + 1, member_table.my_id()));
             let Record::Entry(own) = record.clone() else { unreachable!() };
-            relay.put_entry(now, record, roster.hasher().entry_rumor(&own));
-            relay.handle_batch(now, &roster, StreamId(1), task());
-            relay.make_partial_batch(now, &roster);
+            relay.put_entry(now, record, member_table.hasher().entry_rumor(&own));
+            relay.handle_batch(now, &member_table, StreamId(1), task());
+            relay.make_partial_batch(now, &member_table);
         }
         assert_eq!(relay.own_entries.queued_bytes(), 0);
     }

@@ -58,7 +58,7 @@ fn response_is_capped_at_eight_datagrams_and_the_rest_is_requested_again() {
     let (now, settled, from) = (net.now(), net.settled(), net.peers[0].id);
     let everything = vec![ListRange { first: 0, last: u16::MAX, tags: Vec::new() }];
     let p = &mut net.peers[1];
-    let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
+    let mut both = TestReplicas(&mut p.store, &p.member_table, &mut p.index);
     let list = Message::List { seq: 1, tree: Tree::Entries, settled, ranges: everything };
     p.sync.handle_message(now, from, &list, None, &mut both);
     let mut offered = 0;
@@ -98,7 +98,7 @@ fn walk_response_depends_only_on_the_view() {
     let mut answers = Vec::new();
     for _ in 0..2 {
         for _ in 0..2 {
-            let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
+            let mut both = TestReplicas(&mut p.store, &p.member_table, &mut p.index);
             p.sync.handle_message(now, from, &walk, None, &mut both);
             answers.push(p.poll_action(now, net.config.max_payload()).unwrap());
         }

@@ -84,7 +84,7 @@ fn sessions_find_a_member_whose_short_hashes_collide() {
         collisions += usize::from(is_twin);
         let now = net.now();
         for peer in &mut net.peers[usize::from(is_twin)..] {
-            peer.roster.merge(now, &other);
+            peer.member_table.merge(now, &other);
         }
     }
     assert!((1..20).contains(&collisions), "{collisions} twins");
@@ -92,7 +92,7 @@ fn sessions_find_a_member_whose_short_hashes_collide() {
         net.compare(round % 2, (round + 1) % 2, true);
         net.run(Duration::from_secs(12));
     }
-    assert_eq!(net.peers[0].roster.live_count(), 900);
+    assert_eq!(net.peers[0].member_table.live_count(), 900);
 }
 
 #[test]

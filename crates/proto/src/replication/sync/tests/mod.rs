@@ -1,4 +1,4 @@
-//! The test harness: members with a store, a roster and anti-entropy, connected by a lossy network.
+//! The test harness: members with a store, a member table and anti-entropy, connected by a lossy network.
 
 mod bounds;
 mod collisions;
@@ -16,9 +16,9 @@ use super::*;
 use crate::shared::budget::Class;
 use crate::shared::entry::{Entry, Version};
 use crate::shared::member::{Generation, Incarnation, Liveness, Member, Profile};
+use crate::shared::member_table::{MemberTable, Merged};
 use crate::shared::record::{Record, RecordHasher};
 use crate::shared::replica::Replica;
-use crate::shared::roster::{Merged, Roster};
 use crate::shared::wire::{Compared, ListRange, WalkItem, message_bytes};
 use crate::state::store::{MergedEntry, Store};
 use crate::time::{Stamp, Wall};
@@ -30,7 +30,7 @@ const HEAD_BYTES: usize = 12 + 24;
 struct Peer {
     id: MemberId,
     store: Store,
-    roster: Roster,
+    member_table: MemberTable,
     index: MemberIndex,
     sync: Reconciler,
     budget: Budget,
@@ -44,14 +44,14 @@ impl Peer {
     fn poll_action(&mut self, now: Now, max_payload: usize) -> Option<SyncAction> {
         let mut find = |id| {
             let entries = self.store.find_all(id).into_iter().map(Record::Entry).map(Found::Record);
-            entries.chain(self.index.find(&self.roster, id)).collect()
+            entries.chain(self.index.find(&self.member_table, id)).collect()
         };
         let mut source = RepairSource { find: &mut find, max_payload: &mut |_| max_payload };
         self.sync.poll_action(now, &mut self.budget, &mut source)
     }
 }
 
-struct TestReplicas<'a>(&'a mut Store, &'a Roster, &'a mut MemberIndex);
+struct TestReplicas<'a>(&'a mut Store, &'a MemberTable, &'a mut MemberIndex);
 
 impl Replicas for TestReplicas<'_> {
     fn root(&mut self, now: Now, tree: Tree, settled: Second) -> Option<u32> {
@@ -128,7 +128,7 @@ impl Net {
         let mut rng = Rng::from_number(seed);
         let peers = (0..count)
             .map(|i| {
-                let mut roster = Roster::new(
+                let mut member_table = MemberTable::new(
                     hasher.clone(),
                     member(i),
                     7,
@@ -136,14 +136,14 @@ impl Net {
                     config.forget_dead_after,
                 );
                 for other in (0..count).filter(|&o| o != i) {
-                    roster.merge(Now { mono: Mono(0), wall: Wall(START_MS) }, &member(other));
+                    member_table.merge(Now { mono: Mono(0), wall: Wall(START_MS) }, &member(other));
                 }
                 let mut sync = Reconciler::new(&config, &mut rng);
                 sync.set_rtt(Duration::from_millis(2));
                 Peer {
                     id: member(i).id(),
                     store: Store::new(&config, hasher.clone()),
-                    roster,
+                    member_table,
                     index: MemberIndex::default(),
                     sync,
                     budget: Budget::new(config.datagram_rate(), Mono(0)),
@@ -223,7 +223,7 @@ impl Net {
         let now = self.now();
         let from_id = self.peers[from].id;
         let p = &mut self.peers[to];
-        let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
+        let mut both = TestReplicas(&mut p.store, &p.member_table, &mut p.index);
         match message {
             Message::Walk { .. }
             | Message::Diff { .. }
@@ -234,9 +234,9 @@ impl Net {
             Message::Busy { tree: Some(tree), .. } => p.sync.handle_busy(now, from_id, tree),
             Message::Busy { id: Some(id), .. } => p.sync.handle_missing(now, from_id, id),
             Message::IHave { repair: true, large: false, ids } => {
-                let (store, roster, index) = (&p.store, &p.roster, &mut p.index);
+                let (store, member_table, index) = (&p.store, &p.member_table, &mut p.index);
                 let mut known = |id| match store.known(id) {
-                    Known::No if !index.find(roster, id).is_empty() => Known::Yes,
+                    Known::No if !index.find(member_table, id).is_empty() => Known::Yes,
                     known => known,
                 };
                 p.sync.handle_ihave(now, from_id, false, &ids, &mut known);
@@ -264,12 +264,13 @@ impl Net {
             }
             Message::Record { record: Record::Member(member), .. } => {
                 let id = self.hasher.member_rumor(&member.profile);
-                let is_new = p.roster.merge(now, &member) != Merged::Unchanged;
+                let is_new = p.member_table.merge(now, &member) != Merged::Unchanged;
                 p.sync.handle_arrived(now, id, MergeOutcome::of(is_new));
             }
             Message::Claims(claims) => {
                 for claim in claims {
-                    let merged = p.roster.merge_status(now.mono, claim.id, claim.incarnation, claim.liveness);
+                    let merged =
+                        p.member_table.merge_status(now.mono, claim.id, claim.incarnation, claim.liveness);
                     if merged.is_ok_and(|was| was.is_some()) {
                         p.sync.handle_claim(now, from_id);
                     }
@@ -297,7 +298,7 @@ impl Net {
                 Some(Step::Timeout) => {
                     let now = self.now();
                     let p = &mut self.peers[i];
-                    let mut both = TestReplicas(&mut p.store, &p.roster, &mut p.index);
+                    let mut both = TestReplicas(&mut p.store, &p.member_table, &mut p.index);
                     p.sync.handle_timeout(now, &mut both, &mut self.rng);
                     self.drain(i);
                 }
@@ -310,8 +311,8 @@ impl Net {
     fn compare(&mut self, a: usize, b: usize, quick: bool) -> (Compared, Compared) {
         let (now, settled) = (self.now(), self.settled());
         let local = |p: &mut Peer| LocalRoots {
-            members: p.roster.root(),
-            live_count: p.roster.live_count(),
+            members: p.member_table.root(),
+            live_count: p.member_table.live_count(),
             entries: p.store.settled_root(now, settled).filter(|_| !p.store.is_full()),
         };
         let own = local(&mut self.peers[a]);

@@ -87,36 +87,36 @@ fn member_lists_converge_through_claims_and_records() {
         // 300 members on both sides; 20 known to one side only; 10 newer on one side; 5 dead in one view.
         for i in 2..302 {
             for p in &mut net.peers {
-                assert_eq!(p.roster.merge(now, &member(i)), Merged::New);
+                assert_eq!(p.member_table.merge(now, &member(i)), Merged::New);
             }
         }
         for i in 302..322 {
-            net.peers[i % 2].roster.merge(now, &member(i));
+            net.peers[i % 2].member_table.merge(now, &member(i));
         }
         for i in 2..12u64 {
             let id = MemberId(1000 + i);
             net.peers[i as usize % 2]
-                .roster
+                .member_table
                 .merge_status(now.mono, id, Incarnation(3), Liveness::Alive)
                 .unwrap();
         }
         for i in 20..25u64 {
-            net.peers[0].roster.set_liveness(now.mono, MemberId(1000 + i), Liveness::Dead);
+            net.peers[0].member_table.set_liveness(now.mono, MemberId(1000 + i), Liveness::Dead);
             net.peers[1]
-                .roster
+                .member_table
                 .merge_status(now.mono, MemberId(1000 + i), Incarnation(1), Liveness::Alive)
                 .unwrap();
         }
         net.reset();
         let mut rounds = 0;
-        while net.peers[0].roster.root() != net.peers[1].roster.root() {
+        while net.peers[0].member_table.root() != net.peers[1].member_table.root() {
             net.compare(rounds % 2, 1 - rounds % 2, true);
             net.run(Duration::from_millis(500));
             rounds += 1;
             assert!(rounds < 8);
         }
         println!("members, loss {loss}: {rounds} rounds, {} datagrams, {} B", net.datagrams, net.bytes);
-        assert_eq!(net.peers[0].roster.live_count(), 322);
+        assert_eq!(net.peers[0].member_table.live_count(), 322);
         if loss == 0.0 {
             assert_eq!(rounds, 1);
             assert!(
@@ -134,15 +134,15 @@ fn far_apart_member_lists_are_listed_without_a_walk() {
     let mut net = Net::new(2, 0.0, 11);
     let now = net.now();
     for i in 2..1_000 {
-        net.peers[1].roster.merge(now, &member(i));
+        net.peers[1].member_table.merge(now, &member(i));
         if i < 500 {
-            net.peers[0].roster.merge(now, &member(i));
+            net.peers[0].member_table.merge(now, &member(i));
         }
     }
     net.reset();
     assert_eq!(net.compare(0, 1, false).0, Compared::Far);
     net.run(Duration::from_secs(1));
-    assert_eq!(net.peers[0].roster.root(), net.peers[1].roster.root());
+    assert_eq!(net.peers[0].member_table.root(), net.peers[1].member_table.root());
     assert!(!net.by_kind.contains_key("walk"));
     println!("500 of 1000 members missing: {} datagrams, {} B, {:?}", net.datagrams, net.bytes, net.by_kind);
 }

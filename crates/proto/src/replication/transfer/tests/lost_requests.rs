@@ -8,7 +8,7 @@ const BATCH_ACK: Message = Message::BatchAck { refused: false };
 fn requesting(entries: &[Arc<Entry>]) -> (TestMember, StreamId) {
     let mut a = TestMember::new(1, 3);
     for entry in entries {
-        let id = a.roster.hasher().entry_rumor(entry);
+        let id = a.member_table.hasher().entry_rumor(entry);
         a.announced(0, 2, id);
         a.announced(0, 3, id);
     }
@@ -32,7 +32,7 @@ fn request_is_served_behind_a_full_window_of_batch_acknowledgements() {
     let (mut b, stream, e) = (TestMember::new(2, 3), StreamId(1), entry(1, 20));
     let id = b.put(&e);
     b.transfer.handle_accepted(at(0), stream, address(1));
-    (0..48).for_each(|_| b.transfer.reply(at(0), stream, BATCH_ACK, &b.roster));
+    (0..48).for_each(|_| b.transfer.reply(at(0), stream, BATCH_ACK, &b.member_table));
     b.message(0, stream, 1, want(id));
     let sent = sent_by(&mut b, 0, 1_000);
     assert_eq!((sent.len(), &sent[1].2), (49, &Message::Record { hop: 3, record: Record::Entry(e) }));
@@ -49,7 +49,7 @@ fn records_pages_and_repairs_are_sent_while_a_batch_arrives_for_each_frame() {
     b.transfer.send_bulk(at(0).mono, stream, vec![Message::Repair]);
     let mut acknowledged = 0;
     for ms in (0..1_000).step_by(10) {
-        b.transfer.reply(at(ms), stream, BATCH_ACK, &b.roster);
+        b.transfer.reply(at(ms), stream, BATCH_ACK, &b.member_table);
         acknowledged += usize::from(frames(b.polled(ms)) == [BATCH_ACK]);
         b.transfer.handle_writable(at(ms), stream);
     }
@@ -69,7 +69,7 @@ fn only_a_rejection_of_the_oldest_request_restarts_the_timeout() {
     let entries = [entry(1, 2_000), entry(2, 2_000)];
     for (rejected, deadline_ms) in [(0, 25_000), (1, 15_000)] {
         let (mut a, stream) = requesting(&entries);
-        a.message(10_000, stream, 2, busy(a.roster.hasher().entry_rumor(&entries[rejected])));
+        a.message(10_000, stream, 2, busy(a.member_table.hasher().entry_rumor(&entries[rejected])));
         assert_eq!(a.transfer.streams[&stream].requested.deadline(), at(deadline_ms).mono);
     }
 }

@@ -62,7 +62,7 @@ impl StreamSource for FakeSource {
 /// One member under test.
 struct TestMember {
     transfer: Transfer,
-    roster: Roster,
+    member_table: MemberTable,
     budget: Budget,
     source: FakeSource,
 }
@@ -71,16 +71,21 @@ impl TestMember {
     fn new(n: u64, others: u64) -> TestMember {
         let config = Config { bytes_per_second_max: 256_000, ..Config::lan() };
         let hasher = RecordHasher::new("test");
-        let mut roster = Roster::new(hasher, member(n), 1, 1_000, Duration::from_secs(86_400));
+        let mut member_table = MemberTable::new(hasher, member(n), 1, 1_000, Duration::from_secs(86_400));
         for other in (1..=others).filter(|&o| o != n) {
-            roster.merge(at(0), &member(other));
+            member_table.merge(at(0), &member(other));
         }
         let budget = Budget::new(config.bytes_per_second_max, at(0).mono);
-        TestMember { transfer: Transfer::new(&config, at(0)), roster, budget, source: FakeSource::default() }
+        TestMember {
+            transfer: Transfer::new(&config, at(0)),
+            member_table,
+            budget,
+            source: FakeSource::default(),
+        }
     }
 
     fn put(&mut self, e: &Arc<Entry>) -> RumorId {
-        let id = self.roster.hasher().entry_rumor(e);
+        let id = self.member_table.hasher().entry_rumor(e);
         self.source.records.insert(id, e.clone());
         id
     }
@@ -94,19 +99,19 @@ impl TestMember {
     }
 
     fn message(&mut self, ms: u64, stream: StreamId, from: u64, message: Message) -> Delivered {
-        self.transfer.handle_message(at(ms), stream, MemberId(from), message, &self.roster)
+        self.transfer.handle_message(at(ms), stream, MemberId(from), message, &self.member_table)
     }
 
     fn announced(&mut self, ms: u64, from: u64, id: RumorId) {
-        self.transfer.handle_announced(at(ms), MemberId(from), id, false, &self.roster);
+        self.transfer.handle_announced(at(ms), MemberId(from), id, false, &self.member_table);
     }
 
     fn closed(&mut self, ms: u64, stream: StreamId) {
-        self.transfer.handle_closed(at(ms), stream, &self.roster);
+        self.transfer.handle_closed(at(ms), stream, &self.member_table);
     }
 
     fn timeout(&mut self, ms: u64) {
-        self.transfer.handle_timeout(at(ms), &self.roster);
+        self.transfer.handle_timeout(at(ms), &self.member_table);
     }
 }
 
@@ -241,7 +246,7 @@ fn at_most_four_records_are_fetched_concurrently_over_a_reused_stream() {
     }
     assert_eq!(requested, ids[..4].iter().map(|&id| want(id)).collect::<Vec<_>>());
     // When one record arrives by another route, the next is requested.
-    a.transfer.handle_arrived(at(20), ids[1], &a.roster);
+    a.transfer.handle_arrived(at(20), ids[1], &a.member_table);
     assert_eq!(frames(a.polled(20)), [want(ids[4])]);
 }
 
@@ -289,7 +294,7 @@ fn failed_fetch_is_retried_with_another_announcer_after_250_ms() {
     a.timeout(550);
     assert_eq!(opened(&a.polled(550))[0].1, address(3));
     // The current source dies, and another announcer takes over.
-    a.roster.set_liveness(at(551).mono, MemberId(3), Liveness::Dead);
+    a.member_table.set_liveness(at(551).mono, MemberId(3), Liveness::Dead);
     let third = StreamId(first.0.0 + 4);
     a.closed(560, third);
     a.timeout(810);
@@ -434,8 +439,8 @@ fn stalled_reader_or_dead_source_does_not_block_other_peers() {
     a.announced(0, 2, id);
     a.announced(0, 4, id);
     assert_eq!(opened(&a.polled(0))[0].1, address(2));
-    a.roster.set_liveness(at(5_000).mono, MemberId(2), Liveness::Dead);
-    a.transfer.handle_dead(at(5_000), address(2), &a.roster);
+    a.member_table.set_liveness(at(5_000).mono, MemberId(2), Liveness::Dead);
+    a.transfer.handle_dead(at(5_000), address(2), &a.member_table);
     a.timeout(5_250);
     assert_eq!(opened(&a.polled(5_250))[0].1, address(4));
 }
@@ -491,7 +496,7 @@ fn probably_replaced_record_is_abandoned_after_thirty_busy_responses() {
     a.announced(0, 2, id);
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(0), stream);
-    a.transfer.handle_arrived(at(0), RumorId { bucket: 1, tag: 2 }, &a.roster);
+    a.transfer.handle_arrived(at(0), RumorId { bucket: 1, tag: 2 }, &a.member_table);
     let mut tries = 0;
     for ms in (0..60_000).step_by(500) {
         a.timeout(ms);
@@ -645,7 +650,7 @@ fn pull_over_the_limit_gets_busy_and_fails_on_the_requester() {
     let refused = Message::Busy { tree: Some(Tree::Entries), id: None };
     assert_eq!(sent.iter().filter(|m| **m == refused).count(), 1);
     assert_eq!(sent.iter().filter(|m| matches!(m, Message::Page(_))).count(), PULLS_SERVED_MAX);
-    a.transfer.pull(at(0), Tree::Entries, address(2), 0, &a.roster);
+    a.transfer.pull(at(0), Tree::Entries, address(2), 0, &a.member_table);
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(1), stream);
     assert_eq!(frames(a.polled(1)), [Message::Pull { tree: Tree::Entries, cursor: 0 }]);
@@ -661,7 +666,7 @@ fn pull_over_the_limit_gets_busy_and_fails_on_the_requester() {
         claims: Vec::new(),
     };
     assert_eq!(a.message(3, stream, 2, Message::Page(late.clone())), Delivered::Nothing);
-    a.transfer.pull(at(4), Tree::Entries, address(2), 5, &a.roster);
+    a.transfer.pull(at(4), Tree::Entries, address(2), 5, &a.member_table);
     assert!(opened(&a.polled(4)).is_empty(), "reused");
     assert_eq!(a.message(5, stream, 2, Message::Page(late.clone())), Delivered::Page(late.clone()));
     assert_eq!(a.message(6, stream, 2, Message::Page(late)), Delivered::Nothing, "it was the last");
@@ -670,7 +675,7 @@ fn pull_over_the_limit_gets_busy_and_fails_on_the_requester() {
 #[test]
 fn idle_streams_close_after_ten_seconds() {
     let mut a = TestMember::new(1, 3);
-    a.transfer.pull(at(0), Tree::Entries, address(2), 0, &a.roster);
+    a.transfer.pull(at(0), Tree::Entries, address(2), 0, &a.member_table);
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(100), stream);
     a.polled(100);
@@ -690,7 +695,7 @@ fn idle_streams_close_after_ten_seconds() {
     a.timeout(15_000);
     assert_eq!(a.polled(15_000), [TransferAction::Close { stream }]);
     // A stream that never connects times out after five seconds, and its pull fails.
-    a.transfer.pull(at(20_000), Tree::Entries, address(3), 0, &a.roster);
+    a.transfer.pull(at(20_000), Tree::Entries, address(3), 0, &a.member_table);
     let dead = opened(&a.polled(20_000))[0].0;
     a.timeout(25_000);
     let failed = TransferAction::PullFailed { tree: Tree::Entries, busy: false };
@@ -702,19 +707,19 @@ fn send_delivers_a_message_once_or_reports_the_failure() {
     let mut a = TestMember::new(1, 3);
     let mail =
         Message::DirectTo { to: MemberId(2), seq: 1, topic: "t".into(), payload: vec![0; 100_000].into() };
-    a.transfer.send(at(0), MemberId(2), mail.clone(), &a.roster);
+    a.transfer.send(at(0), MemberId(2), mail.clone(), &a.member_table);
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(1), stream);
     // A retry is not queued while the first copy is still being sent.
-    a.transfer.send(at(1), MemberId(2), mail.clone(), &a.roster);
+    a.transfer.send(at(1), MemberId(2), mail.clone(), &a.member_table);
     let sent: Vec<Message> = sent_by(&mut a, 1, 3_000).into_iter().map(|(.., m)| m).collect();
     assert_eq!(sent, std::slice::from_ref(&mail));
     let failed = TransferAction::SendFailed { to: MemberId(3), message: mail.clone() };
-    a.transfer.send(at(2), MemberId(3), mail.clone(), &a.roster);
+    a.transfer.send(at(2), MemberId(3), mail.clone(), &a.member_table);
     let dead = opened(&a.polled(2))[0].0;
     a.closed(3, dead);
     assert_eq!(a.polled(3), [failed]);
-    a.transfer.send(at(4), MemberId(77), mail.clone(), &a.roster);
+    a.transfer.send(at(4), MemberId(77), mail.clone(), &a.member_table);
     assert_eq!(a.polled(4), [TransferAction::SendFailed { to: MemberId(77), message: mail.clone() }]);
     let mut b = TestMember::new(2, 3);
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
@@ -730,11 +735,11 @@ fn answer_uses_the_requesters_stream_while_it_is_open() {
     let history = |unused| Message::History { unused, table: Vec::new() };
     b.transfer.handle_accepted(at(0), StreamId(1), address(1));
     b.message(0, StreamId(1), 1, history(1));
-    b.transfer.answer(at(1), MemberId(1), history(2), &b.roster);
+    b.transfer.answer(at(1), MemberId(1), history(2), &b.member_table);
     let sent: Vec<_> = sent_by(&mut b, 1, 10).into_iter().map(|(_, stream, m)| (stream, m)).collect();
     assert_eq!(sent, [(StreamId(1), history(2))]);
     b.closed(10, StreamId(1));
-    b.transfer.answer(at(11), MemberId(1), history(3), &b.roster);
+    b.transfer.answer(at(11), MemberId(1), history(3), &b.member_table);
     let to: Vec<_> = opened(&b.polled(11)).into_iter().map(|(_, to)| to).collect();
     assert_eq!(to, [address(1)]);
 }
@@ -754,7 +759,7 @@ fn streams_queues_and_wants_are_bounded() {
     // With 64 busy streams, opening another fails. Once they are idle, one is evicted instead.
     let mut a = TestMember::new(1, 200);
     for n in 2..=66u64 {
-        a.transfer.send(at(n), MemberId(n), Message::Claims(Vec::new()), &a.roster);
+        a.transfer.send(at(n), MemberId(n), Message::Claims(Vec::new()), &a.member_table);
     }
     let actions = a.polled(100);
     assert_eq!(opened(&actions).len(), OUTGOING_STREAMS_MAX);
@@ -766,7 +771,7 @@ fn streams_queues_and_wants_are_bounded() {
     for (stream, _) in opened(&actions) {
         a.transfer.handle_writable(at(102), stream);
     }
-    a.transfer.pull(at(103), Tree::Entries, address(190), 0, &a.roster);
+    a.transfer.pull(at(103), Tree::Entries, address(190), 0, &a.member_table);
     let more = a.polled(103);
     assert!(matches!(more[..], [TransferAction::Close { .. }, TransferAction::Open { .. }]), "{more:?}");
 }
@@ -775,19 +780,19 @@ fn streams_queues_and_wants_are_bounded() {
 fn repeated_sends_do_not_hide_a_broken_stream() {
     let mut a = TestMember::new(1, 2);
     let history = Message::History { unused: 1, table: Vec::new() };
-    a.transfer.send(at(0), MemberId(2), history.clone(), &a.roster);
+    a.transfer.send(at(0), MemberId(2), history.clone(), &a.member_table);
     let stream = opened(&a.polled(0))[0].0;
     a.transfer.handle_opened(at(1), stream);
     assert_eq!(frames(a.polled(1)), std::slice::from_ref(&history));
     // The frame is never written, and no error is reported.
     for ms in (10_000..60_000).step_by(10_000) {
-        a.transfer.send(at(ms), MemberId(2), history.clone(), &a.roster);
+        a.transfer.send(at(ms), MemberId(2), history.clone(), &a.member_table);
         a.timeout(ms);
         assert!(a.polled(ms).is_empty());
     }
     a.timeout(60_001);
     assert_eq!(a.polled(60_001).first(), Some(&TransferAction::Close { stream }));
-    a.transfer.send(at(60_002), MemberId(2), history, &a.roster);
+    a.transfer.send(at(60_002), MemberId(2), history, &a.member_table);
     assert_eq!(opened(&a.polled(60_002)).len(), 1, "over a new one");
 }
 
@@ -796,16 +801,16 @@ fn records_found_by_anti_entropy_are_queued_instead_of_dropped() {
     let mut a = TestMember::new(1, 3);
     let max = Config::lan().limits.wants_max;
     let ids: Vec<RumorId> =
-        (0..3 * max as u64).map(|n| a.roster.hasher().entry_rumor(&entry(n, 10_000))).collect();
+        (0..3 * max as u64).map(|n| a.member_table.hasher().entry_rumor(&entry(n, 10_000))).collect();
     for &id in &ids {
-        a.transfer.handle_announced(at(0), MemberId(2), id, true, &a.roster);
+        a.transfer.handle_announced(at(0), MemberId(2), id, true, &a.member_table);
     }
     assert_eq!(a.transfer.metrics.dropped, 0);
     let mut requested = 0;
     for (n, &id) in ids.iter().enumerate() {
         assert!(a.transfer.awaits_repair_records_from(MemberId(2)), "{n} have come");
         requested += usize::from(a.transfer.wants.contains_key(&id));
-        a.transfer.handle_arrived(at(1), id, &a.roster);
+        a.transfer.handle_arrived(at(1), id, &a.member_table);
     }
     assert!(requested >= max, "{requested}");
     assert!(!a.transfer.awaits_repair_records_from(MemberId(2)));
@@ -819,14 +824,14 @@ fn record_stays_outstanding_for_a_session_despite_other_announcers() {
     let mut a = TestMember::new(1, 3);
     let max = Config::lan().limits.wants_max;
     let ids: Vec<RumorId> =
-        (0..=max as u64).map(|n| a.roster.hasher().entry_rumor(&entry(n, 10_000))).collect();
+        (0..=max as u64).map(|n| a.member_table.hasher().entry_rumor(&entry(n, 10_000))).collect();
     a.announced(0, 3, ids[0]);
-    a.transfer.handle_announced(at(0), MemberId(2), ids[0], true, &a.roster);
+    a.transfer.handle_announced(at(0), MemberId(2), ids[0], true, &a.member_table);
     assert!(a.transfer.awaits_repair_records_from(MemberId(2)), "a rumor announced it first");
-    a.transfer.handle_arrived(at(1), ids[0], &a.roster);
+    a.transfer.handle_arrived(at(1), ids[0], &a.member_table);
     ids[..max].iter().for_each(|id| a.announced(1, 3, *id));
     for peer in [2, 3] {
-        a.transfer.handle_announced(at(1), MemberId(peer), ids[max], true, &a.roster);
+        a.transfer.handle_announced(at(1), MemberId(peer), ids[max], true, &a.member_table);
     }
     assert!(
         a.transfer.awaits_repair_records_from(MemberId(2)),
@@ -839,11 +844,11 @@ fn records_are_abandoned_when_all_their_announcers_are_gone() {
     let mut a = TestMember::new(1, 3);
     let max = Config::lan().limits.wants_max;
     for n in 0..2 * max as u64 {
-        let id = a.roster.hasher().entry_rumor(&entry(n, 10_000));
-        a.transfer.handle_announced(at(0), MemberId(2), id, true, &a.roster);
+        let id = a.member_table.hasher().entry_rumor(&entry(n, 10_000));
+        a.transfer.handle_announced(at(0), MemberId(2), id, true, &a.member_table);
     }
-    a.roster.set_liveness(at(0).mono, MemberId(2), Liveness::Dead);
-    a.transfer.handle_dead(at(0), address(2), &a.roster);
+    a.member_table.set_liveness(at(0).mono, MemberId(2), Liveness::Dead);
+    a.transfer.handle_dead(at(0), address(2), &a.member_table);
     let mut actions = a.polled(0);
     a.timeout(250);
     actions.extend(a.polled(250));
@@ -859,10 +864,10 @@ fn direct_message(to: u64) -> Message {
 #[test]
 fn messages_to_all_members_leave_streams_for_replication_and_joins() {
     let mut a = TestMember::new(1, 1_000);
-    (4..=1_000).for_each(|n| a.transfer.send(at(0), MemberId(n), direct_message(n), &a.roster));
+    (4..=1_000).for_each(|n| a.transfer.send(at(0), MemberId(n), direct_message(n), &a.member_table));
     a.polled(0);
     a.announced(1, 2, RumorId { bucket: 1, tag: 1 });
-    a.transfer.pull(at(1), Tree::Entries, address(3), 0, &a.roster);
+    a.transfer.pull(at(1), Tree::Entries, address(3), 0, &a.member_table);
     let to: Vec<_> = opened(&a.polled(1)).into_iter().map(|(_, to)| to).collect();
     assert_eq!(to, [address(2), address(3)]);
     assert_eq!(Vec::from_iter(a.transfer.reached_limits), [("outgoing gossip streams with messages", 32)]);

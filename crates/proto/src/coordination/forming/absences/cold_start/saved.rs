@@ -7,7 +7,7 @@ use hearsay_locks::types::{Term, VOTERS_MAX};
 
 use super::has_storage;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::saved_rows::{Own, VoterList, Write};
 use crate::shared::wire::{FORMER_IDS_MAX, SavedVoter};
 
@@ -70,25 +70,25 @@ impl Saved {
         }
     }
 
-    pub fn has_unsaved(&self, roster: &Roster) -> bool {
+    pub fn has_unsaved(&self, member_table: &MemberTable) -> bool {
         self.voters.is_some()
             && (self.written_voters != self.voters
-                || self.written_id != Some(roster.my_id())
+                || self.written_id != Some(member_table.my_id())
                 || self.has_new_survivors)
     }
 
-    pub fn save(&mut self, roster: &Roster, writes: &mut Vec<Write>) {
-        if !self.has_unsaved(roster) {
+    pub fn save(&mut self, member_table: &MemberTable, writes: &mut Vec<Write>) {
+        if !self.has_unsaved(member_table) {
             return;
         }
         if self.written_voters != self.voters {
             self.written_voters.clone_from(&self.voters);
             writes.extend(self.voters.clone().map(Write::Voters));
         }
-        if self.written_id != Some(roster.my_id()) {
-            self.add_former_id(roster.my_id());
+        if self.written_id != Some(member_table.my_id()) {
+            self.add_former_id(member_table.my_id());
             self.trim_former_ids(FORMER_IDS_KEPT_WHILE_WAITING);
-            self.written_id = Some(roster.my_id());
+            self.written_id = Some(member_table.my_id());
             writes.push(Write::FormerIds(self.former_ids.clone()));
         }
         let gone = self.written_survivors.keys().filter(|id| !self.survivors.contains_key(id));
@@ -108,13 +108,13 @@ impl Saved {
     }
 
     /// Whether the process `id` used this member's directory.
-    pub fn is_mine(&self, id: MemberId, roster: &Roster) -> bool {
-        id == roster.my_id() || self.former_ids.contains(&id)
+    pub fn is_mine(&self, id: MemberId, member_table: &MemberTable) -> bool {
+        id == member_table.my_id() || self.former_ids.contains(&id)
     }
 
     /// Whether this member has the directory of a listed voter.
-    pub fn is_voter(&self, roster: &Roster) -> bool {
-        self.listed().any(|voter| self.is_mine(voter.id, roster))
+    pub fn is_voter(&self, member_table: &MemberTable) -> bool {
+        self.listed().any(|voter| self.is_mine(voter.id, member_table))
     }
 
     fn add_former_id(&mut self, id: MemberId) {
@@ -141,11 +141,11 @@ impl Saved {
     }
 
     /// The IDs of this directory that fit in a report: the current one, those of listed voters, and the newest.
-    pub fn reported_ids(&self, roster: &Roster) -> Vec<MemberId> {
-        let former = || self.former_ids.iter().rev().copied().filter(|id| *id != roster.my_id());
+    pub fn reported_ids(&self, member_table: &MemberTable) -> Vec<MemberId> {
+        let former = || self.former_ids.iter().rev().copied().filter(|id| *id != member_table.my_id());
         let listed = former().filter(|id| self.is_listed(*id));
         let unlisted = former().filter(|id| !self.is_listed(*id));
-        [roster.my_id()].into_iter().chain(listed).chain(unlisted).take(FORMER_IDS_MAX).collect()
+        [member_table.my_id()].into_iter().chain(listed).chain(unlisted).take(FORMER_IDS_MAX).collect()
     }
 
     /// Adopts a peer's voter list if it is newer.
@@ -161,11 +161,11 @@ impl Saved {
 
     /// Updates the voter list from the election term `term`. A voter that was removed from the member table
     /// stays listed, because its storage directory may have the newest entries.
-    pub fn update_voters(&mut self, term: &Term, roster: &Roster) {
+    pub fn update_voters(&mut self, term: &Term, member_table: &MemberTable) {
         let known = self.voters.take().unwrap_or_default();
-        let voter = |id: &MemberId| match roster.profile(*id) {
+        let voter = |id: &MemberId| match member_table.profile(*id) {
             Some(profile) => {
-                has_storage(*id, roster).then(|| SavedVoter { id: *id, name: profile.name.clone() })
+                has_storage(*id, member_table).then(|| SavedVoter { id: *id, name: profile.name.clone() })
             }
             None => known.list.iter().find(|voter| voter.id == *id).cloned(),
         };
@@ -181,9 +181,9 @@ impl Saved {
     /// Updates the survivors from the member table. A voter saves all other members with storage that may be
     /// running with all updates. Any other member saves only the next one on the ring. These links lead to the members that join
     /// after the last voter has stopped.
-    pub fn update_survivors(&mut self, has_exited: &dyn Fn(MemberId) -> bool, roster: &Roster) {
-        let me = roster.my_id();
-        if !has_storage(me, roster) {
+    pub fn update_survivors(&mut self, has_exited: &dyn Fn(MemberId) -> bool, member_table: &MemberTable) {
+        let me = member_table.my_id();
+        if !has_storage(me, member_table) {
             return;
         }
         let known = self.dead.take();
@@ -191,19 +191,21 @@ impl Saved {
             Some(known) => known.get(&id).copied().unwrap_or(DeadMember::Current),
             None => DeadMember::Unaware,
         };
-        let dead: BTreeMap<_, _> = roster.dead_ids().map(|id| (id, state(id))).collect();
+        let dead: BTreeMap<_, _> = member_table.dead_ids().map(|id| (id, state(id))).collect();
         let survivor = |id: MemberId| {
-            let profile =
-                roster.profile(id).filter(|_| id != me && has_storage(id, roster) && !self.is_listed(id))?;
+            let profile = member_table
+                .profile(id)
+                .filter(|_| id != me && has_storage(id, member_table) && !self.is_listed(id))?;
             Some((id, profile.name.clone()))
         };
-        let survivors = if self.is_voter(roster) {
+        let survivors = if self.is_voter(member_table) {
             let unreachable =
-                roster.dead_ids().filter(|id| !has_exited(*id) && state(*id) != DeadMember::Behind);
-            roster.live_ids().chain(unreachable).filter_map(survivor).collect()
+                member_table.dead_ids().filter(|id| !has_exited(*id) && state(*id) != DeadMember::Behind);
+            member_table.live_ids().chain(unreachable).filter_map(survivor).collect()
         } else {
-            let first = roster.ring_index(me).unwrap_or_else(|index| index);
-            let ring = (first..first + roster.live_count()).filter_map(|index| roster.live_at(index));
+            let first = member_table.ring_index(me).unwrap_or_else(|index| index);
+            let ring =
+                (first..first + member_table.live_count()).filter_map(|index| member_table.live_at(index));
             ring.filter_map(survivor).take(1).collect()
         };
         self.set_survivors(survivors);
@@ -211,11 +213,11 @@ impl Saved {
     }
 
     /// Records that an update runs without the dead members. Returns whether the survivors may have changed.
-    pub fn record_missed_update(&mut self, roster: &Roster) -> bool {
+    pub fn record_missed_update(&mut self, member_table: &MemberTable) -> bool {
         let mut current =
             self.dead.iter_mut().flatten().filter(|(_, state)| **state == DeadMember::Current).peekable();
         // A member without storage could pass the state on to a dead member that returns, and leave no record.
-        if current.peek().is_none() || !roster.live_ids().all(|id| has_storage(id, roster)) {
+        if current.peek().is_none() || !member_table.live_ids().all(|id| has_storage(id, member_table)) {
             return false;
         }
         current.for_each(|(_, state)| *state = DeadMember::Behind);

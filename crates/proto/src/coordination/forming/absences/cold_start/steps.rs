@@ -9,7 +9,7 @@ use hearsay_locks::types::LockRule;
 use super::{ColdStartView, Contacts, has_storage};
 use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::saved_rows::Write;
 use crate::shared::wire::{Message, SavedVoters, Survivors};
 use crate::time::{Mono, Now};
@@ -24,15 +24,19 @@ impl Forming {
     }
 
     /// Starts to wait for the directories of the saved voters, if those may have the only copy of an update.
-    fn await_lost_sources(&mut self, now: Mono, roster: &Roster) {
-        if let Some(given_up) = self.missed.take_need_for_directories(roster) {
+    fn await_lost_sources(&mut self, now: Mono, member_table: &MemberTable) {
+        if let Some(given_up) = self.missed.take_need_for_directories(member_table) {
             self.cold_start.await_directories(now, given_up);
         }
     }
 
     /// Gives up the updates that only missing members have.
-    pub(in crate::coordination::forming) fn give_up_updates(&mut self, now: Mono, roster: &Roster) {
-        self.await_lost_sources(now, roster);
+    pub(in crate::coordination::forming) fn give_up_updates(
+        &mut self,
+        now: Mono,
+        member_table: &MemberTable,
+    ) {
+        self.await_lost_sources(now, member_table);
         self.missed.give_up_all();
     }
 
@@ -43,19 +47,25 @@ impl Forming {
     }
 
     /// Appends the rows that have changed to `writes`.
-    pub fn save(&mut self, roster: &Roster, writes: &mut Vec<Write>) {
-        self.cold_start.save(roster, writes);
+    pub fn save(&mut self, member_table: &MemberTable, writes: &mut Vec<Write>) {
+        self.cold_start.save(member_table, writes);
     }
 
     /// See [`ColdStart::handle_survivors`](super::ColdStart::handle_survivors).
-    pub fn handle_survivors(&mut self, now: Now, from: MemberId, report: &Survivors, roster: &Roster) {
-        self.cold_start.handle_survivors(now, from, report, roster);
+    pub fn handle_survivors(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        report: &Survivors,
+        member_table: &MemberTable,
+    ) {
+        self.cold_start.handle_survivors(now, from, report, member_table);
     }
 
     /// Whether atomic updates are blocked because a missing voter or its directory may have newer values. If so,
     /// this member neither completes the reads of its own updates nor responds to those of peers.
     pub fn blocks_updates(&self, view: &View<'_>) -> bool {
-        (self.missed.blocks_updates(view.roster) || self.cold_start.blocks_updates(view.roster))
+        (self.missed.blocks_updates(view.member_table) || self.cold_start.blocks_updates(view.member_table))
             && !view.config.locks.experiment_disables(LockRule::SavedVoters)
     }
 
@@ -67,9 +77,9 @@ impl Forming {
         to: MemberId,
         is_request: bool,
     ) {
-        let roster = cx.view.roster;
-        if has_storage(to, roster) || has_storage(roster.my_id(), roster) {
-            let (report, survivors) = self.cold_start.report(is_request, roster);
+        let member_table = cx.view.member_table;
+        if has_storage(to, member_table) || has_storage(member_table.my_id(), member_table) {
+            let (report, survivors) = self.cold_start.report(is_request, member_table);
             let report = SavedVoters { is_current: self.is_current(), ..report };
             let messages =
                 [Message::SavedVoters(report)].into_iter().chain(survivors.map(Message::Survivors));
@@ -78,10 +88,10 @@ impl Forming {
     }
 
     fn report_saved_voters_to_all(&self, cx: &mut Context<'_>) {
-        let roster = cx.view.roster;
-        roster
+        let member_table = cx.view.member_table;
+        member_table
             .live_ids()
-            .filter(|id| *id != roster.my_id())
+            .filter(|id| *id != member_table.my_id())
             .for_each(|to| self.report_saved_voters(cx, to, false));
     }
 
@@ -108,14 +118,14 @@ impl Forming {
 
     fn record_participation(&mut self, view: &View<'_>) {
         if self.is_current() && !view.config.locks.experiment_disables(LockRule::MissedUpdates) {
-            self.cold_start.record_participation(view.roster);
+            self.cold_start.record_participation(view.member_table);
         }
     }
 
     /// Records that all live members have responded to the read phase of a local update.
     pub fn record_completed_read(&mut self, cx: &mut Context<'_>) {
         self.record_participation(&cx.view);
-        if cx.locks.term().is_some_and(|term| self.cold_start.record_update(term, cx.view.roster)) {
+        if cx.locks.term().is_some_and(|term| self.cold_start.record_update(term, cx.view.member_table)) {
             self.report_saved_voters_to_all(cx);
         }
     }
@@ -123,9 +133,9 @@ impl Forming {
     pub fn handle_saved_voters(&mut self, cx: &mut Context<'_>, from: MemberId, report: &SavedVoters) {
         self.saved_term.record_exits(&report.former_ids);
         self.saved_term.record_exits(&report.given_up);
-        self.await_lost_sources(cx.now.mono, cx.view.roster);
+        self.await_lost_sources(cx.now.mono, cx.view.member_table);
         if !self.missed.may_need_directories() {
-            self.cold_start.handle_report(cx.now, from, report, cx.view.roster);
+            self.cold_start.handle_report(cx.now, from, report, cx.view.member_table);
         }
         if report.is_request {
             self.report_saved_voters(cx, from, false);
@@ -134,7 +144,7 @@ impl Forming {
 
     /// Makes all members stop waiting for the named voter. Returns false if updates were not waiting for it.
     pub fn give_up_directory(&mut self, cx: &mut Context<'_>, name: &str) -> bool {
-        let was_awaited = self.cold_start.give_up(cx.now.mono, name, cx.view.roster);
+        let was_awaited = self.cold_start.give_up(cx.now.mono, name, cx.view.member_table);
         if was_awaited {
             self.report_saved_voters_to_all(cx);
         }
@@ -146,23 +156,24 @@ impl Forming {
         view: &View<'_>,
         locks: &Locks,
     ) -> Mono {
-        self.cold_start.deadline(locks.term(), view.join.has_all_it_can_store, view.roster)
+        self.cold_start.deadline(locks.term(), view.join.has_all_it_can_store, view.member_table)
     }
 
     pub(in crate::coordination::forming) fn run_cold_start_timer(&mut self, cx: &mut Context<'_>) {
         self.detect_minority(cx);
-        let roster = cx.view.roster;
+        let member_table = cx.view.member_table;
         // Without a quorum no update runs anyway, and the voters may only be partitioned.
-        if cx.locks.term().is_some_and(|term| term.is_quorum(&BTreeSet::new(), |id| roster.is_live(id))) {
-            self.await_lost_sources(cx.now.mono, roster);
+        if cx.locks.term().is_some_and(|term| term.is_quorum(&BTreeSet::new(), |id| member_table.is_live(id)))
+        {
+            self.await_lost_sources(cx.now.mono, member_table);
         }
         let presume_dead_after = cx.view.config.locks.presume_dead_after.map(Duration::from_micros);
-        if self.cold_start.is_giving_up(cx.now.mono, presume_dead_after, roster) {
-            self.give_up_updates(cx.now.mono, roster);
+        if self.cold_start.is_giving_up(cx.now.mono, presume_dead_after, member_table) {
+            self.give_up_updates(cx.now.mono, member_table);
         }
-        let catch_up = self.missed.unmatched_voters(cx.now.mono, roster);
+        let catch_up = self.missed.unmatched_voters(cx.now.mono, member_table);
         let view = ColdStartView {
-            roster,
+            member_table,
             term: cx.locks.term(),
             is_synced: cx.view.join.has_all_it_can_store,
             presume_dead_after,
@@ -173,10 +184,10 @@ impl Forming {
             return;
         };
         // In a large cluster, regular heartbeats might never reach these members.
-        cx.actions.extend(unmerged.into_iter().filter(|id| roster.is_live(*id)).map(Action::Compare));
+        cx.actions.extend(unmerged.into_iter().filter(|id| member_table.is_live(*id)).map(Action::Compare));
         let Some(mut peers) = asked else { return };
-        peers.extend(roster.pick_live(cx.rng, VOTER_LIST_FANOUT));
-        peers.retain(|id| *id != roster.my_id() && roster.is_live(*id));
+        peers.extend(member_table.pick_live(cx.rng, VOTER_LIST_FANOUT));
+        peers.retain(|id| *id != member_table.my_id() && member_table.is_live(*id));
         peers.sort_unstable();
         peers.dedup();
         peers.into_iter().for_each(|to| self.report_saved_voters(cx, to, true));

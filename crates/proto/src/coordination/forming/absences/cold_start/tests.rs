@@ -11,7 +11,7 @@ use crate::time::{Stamp, Wall};
 
 struct Process {
     state: ColdStart,
-    roster: Roster,
+    member_table: MemberTable,
 }
 
 /// Hosts by number. Host 1 runs the member `m1`.
@@ -54,29 +54,30 @@ impl Hosts {
                 tags: Tags::new(),
             });
             let me = Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive };
-            let mut roster =
-                Roster::new(RecordHasher::new("test"), me.clone(), 7, 64, Duration::from_secs(86_400));
+            let mut member_table =
+                MemberTable::new(RecordHasher::new("test"), me.clone(), 7, 64, Duration::from_secs(86_400));
             let mut state = ColdStart::default();
             self.disks.entry(host).or_default().values().for_each(|row| state.restore(now.mono, row));
             for peer in self.running.values_mut() {
-                peer.roster.merge(now, &me);
-                roster.merge(now, &peer.roster.me());
+                peer.member_table.merge(now, &me);
+                member_table.merge(now, &peer.member_table.me());
                 if peer.state.is_current() {
                     state.handle_report(
                         now,
-                        peer.roster.my_id(),
-                        &peer.state.report(false, &peer.roster).0,
-                        &roster,
+                        peer.member_table.my_id(),
+                        &peer.state.report(false, &peer.member_table).0,
+                        &member_table,
                     );
                 }
             }
-            self.running.insert(host, Process { state, roster });
+            self.running.insert(host, Process { state, member_table });
         }
         self.settle();
     }
 
     fn elect(&mut self, voters: &[u64]) {
-        let voters: Vec<MemberId> = voters.iter().map(|host| self.running[host].roster.my_id()).collect();
+        let voters: Vec<MemberId> =
+            voters.iter().map(|host| self.running[host].member_table.my_id()).collect();
         let term = Term {
             group: self.ms,
             number: 1,
@@ -85,8 +86,8 @@ impl Hosts {
             base: self.ms,
             merged_into: None,
         };
-        for Process { state, roster } in self.running.values_mut() {
-            state.record_update(&term, roster);
+        for Process { state, member_table } in self.running.values_mut() {
+            state.record_update(&term, member_table);
         }
         self.term = Some(term);
         self.settle();
@@ -96,8 +97,8 @@ impl Hosts {
     fn stop_as(&mut self, seen: Liveness, hosts: impl IntoIterator<Item = u64>) {
         let now = self.now().mono;
         for host in hosts {
-            let id = self.running.remove(&host).unwrap().roster.my_id();
-            self.running.values_mut().for_each(|peer| _ = peer.roster.set_liveness(now, id, seen));
+            let id = self.running.remove(&host).unwrap().member_table.my_id();
+            self.running.values_mut().for_each(|peer| _ = peer.member_table.set_liveness(now, id, seen));
         }
         self.term.take_if(|_| self.running.is_empty());
         self.settle();
@@ -129,19 +130,25 @@ impl Hosts {
     /// Runs a host's timer and saves its rows. Returns whether it is waiting.
     fn tick(&mut self, host: u64) -> bool {
         let (now, term, presume_dead_after) = (self.now(), self.term.as_ref(), self.presume_dead_after);
-        let Process { state, roster } = self.running.get_mut(&host).unwrap();
+        let Process { state, member_table } = self.running.get_mut(&host).unwrap();
         let has_exited = &|id| self.exited.contains(&id);
-        let view =
-            ColdStartView { roster, term, is_synced: true, presume_dead_after, has_exited, catch_up: None };
-        let is_due = state.deadline(term, true, roster) <= now.mono;
+        let view = ColdStartView {
+            member_table,
+            term,
+            is_synced: true,
+            presume_dead_after,
+            has_exited,
+            catch_up: None,
+        };
+        let is_due = state.deadline(term, true, member_table) <= now.mono;
         let contacts = if is_due { state.handle_timeout(now.mono, &view) } else { None };
-        assert!(state.deadline(term, true, roster) > now.mono, "the timer would spin");
+        assert!(state.deadline(term, true, member_table) > now.mono, "the timer would spin");
         for peer in contacts.iter().flat_map(|contacts| &contacts.unmerged) {
-            if roster.is_live(*peer) && !self.entries_differ {
+            if member_table.is_live(*peer) && !self.entries_differ {
                 state.record_match(*peer, now.wall.second(), now.wall.second());
             }
         }
-        let me = roster.me();
+        let me = member_table.me();
         let (name, generation, incarnation) = (me.name().clone(), me.profile.generation, me.incarnation);
         let mut writes = vec![Write::Own(Own {
             name,
@@ -151,8 +158,8 @@ impl Hosts {
             clock: Stamp(0),
             seen: now.wall,
         })];
-        state.save(roster, &mut writes);
-        assert!(!state.has_unsaved(roster));
+        state.save(member_table, &mut writes);
+        assert!(!state.has_unsaved(member_table));
         let disk = self.disks.entry(host).or_default();
         for row in writes {
             _ = if row.is_removal() { disk.remove(&row.key()) } else { disk.insert(row.key(), row) };
@@ -162,22 +169,23 @@ impl Hosts {
 
     fn send_report(&mut self, from: u64, to: u64) {
         let (now, sender) = (self.now(), &self.running[&from]);
-        let (id, (voters, survivors)) = (sender.roster.my_id(), sender.state.report(false, &sender.roster));
-        let Process { state, roster } = self.running.get_mut(&to).unwrap();
+        let (id, (voters, survivors)) =
+            (sender.member_table.my_id(), sender.state.report(false, &sender.member_table));
+        let Process { state, member_table } = self.running.get_mut(&to).unwrap();
         if !self.loses_saved_voters {
-            state.handle_report(now, id, &voters, roster);
+            state.handle_report(now, id, &voters, member_table);
         }
         if let Some(survivors) = survivors.filter(|_| !self.loses_survivors) {
-            state.handle_survivors(now, id, &survivors, roster);
+            state.handle_survivors(now, id, &survivors, member_table);
         }
     }
 
     fn missing(&self, host: u64) -> String {
-        self.running[&host].state.missing(&self.running[&host].roster).join(" ")
+        self.running[&host].state.missing(&self.running[&host].member_table).join(" ")
     }
 
     fn blocked(&self) -> usize {
-        self.running.values().filter(|process| process.state.blocks_updates(&process.roster)).count()
+        self.running.values().filter(|process| process.state.blocks_updates(&process.member_table)).count()
     }
 
     fn are_all_current(&self) -> bool {
@@ -251,7 +259,7 @@ fn half_a_report_does_not_count_as_a_returned_directory() {
 #[test]
 fn members_that_left_or_exited_before_the_voters_are_not_awaited_but_unreachable_ones_are() {
     let mut hosts = Hosts::new(5, &[1]);
-    let exited = hosts.running[&4].roster.my_id();
+    let exited = hosts.running[&4].member_table.my_id();
     hosts.stop([2]);
     hosts.stop([3]);
     hosts.stop_as(Liveness::Dead, [4, 5]);
@@ -293,8 +301,8 @@ fn any_member_can_give_up_a_survivor() {
         let mut hosts = outlived_voters();
         hosts.start(1..=3);
         let now = hosts.now().mono;
-        let Process { state, roster } = hosts.running.get_mut(&host).unwrap();
-        assert_eq!(["m2", "m4"].map(|name| state.give_up(now, name, roster)), [false, true]);
+        let Process { state, member_table } = hosts.running.get_mut(&host).unwrap();
+        assert_eq!(["m2", "m4"].map(|name| state.give_up(now, name, member_table)), [false, true]);
         hosts.settle();
         assert!(hosts.are_all_current());
     }
@@ -306,8 +314,8 @@ fn one_member_can_give_up_more_members_than_a_report_names() {
     hosts.stop(1..=30);
     hosts.start([1, 2]);
     let now = hosts.now().mono;
-    let Process { state, roster } = hosts.running.get_mut(&2).unwrap();
-    state.give_up_all(now, roster);
+    let Process { state, member_table } = hosts.running.get_mut(&2).unwrap();
+    state.give_up_all(now, member_table);
     hosts.settle();
     assert!(hosts.are_all_current());
 }
@@ -326,13 +334,13 @@ fn missing_members_are_presumed_dead_after_the_configured_time() {
 #[test]
 fn a_running_member_keeps_waiting_for_voters_that_died_while_it_was_isolated() {
     let mut hosts = Hosts::new(3, &[1, 2, 3]);
-    let peers = [1, 2].map(|host| hosts.running[&host].roster.my_id());
+    let peers = [1, 2].map(|host| hosts.running[&host].member_table.my_id());
     hosts.presume_dead_after = Some(Duration::from_secs(20));
     hosts.stop_as(Liveness::Dead, [1, 2]);
     hosts.run(Duration::from_secs(30));
     let now = hosts.now().mono;
-    let Process { state, roster } = hosts.running.get_mut(&3).unwrap();
-    peers.into_iter().for_each(|id| roster.mark_death_local(id));
+    let Process { state, member_table } = hosts.running.get_mut(&3).unwrap();
+    peers.into_iter().for_each(|id| member_table.mark_death_local(id));
     state.compare_again(now);
     state.await_directories(now, Vec::new());
     hosts.settle();
@@ -380,7 +388,7 @@ fn a_member_that_restarts_alone_does_not_block_the_members_that_kept_running() {
     hosts.start([1]);
     assert_eq!(hosts.missing(1), "m2");
     let now = hosts.now();
-    hosts.running.get_mut(&1).unwrap().roster.merge(now, &unreachable.roster.me());
+    hosts.running.get_mut(&1).unwrap().member_table.merge(now, &unreachable.member_table.me());
     hosts.running.insert(2, unreachable);
     hosts.run(CHECK_INTERVAL);
     assert_eq!((hosts.blocked(), hosts.are_all_current()), (0, false));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::saved::{Names, Saved};
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::SavedVoter;
 use crate::time::{Mono, Now, Second};
 
@@ -85,37 +85,37 @@ impl Wait {
     }
 
     /// Whether survivors may have formed a new group. They cannot while this process is a listed voter.
-    fn awaits_survivors(&self, saved: &Saved, roster: &Roster) -> bool {
-        !(self.is_running && saved.is_listed(roster.my_id()))
+    fn awaits_survivors(&self, saved: &Saved, member_table: &MemberTable) -> bool {
+        !(self.is_running && saved.is_listed(member_table.my_id()))
     }
 
-    fn voucher(&self, roster: &Roster) -> Option<&Source> {
-        self.voucher.as_ref().filter(|voucher| voucher.is_merged || roster.is_live(voucher.id))
+    fn voucher(&self, member_table: &MemberTable) -> Option<&Source> {
+        self.voucher.as_ref().filter(|voucher| voucher.is_merged || member_table.is_live(voucher.id))
     }
 
     /// The saved voters whose entries this member must get from a peer.
     fn awaited_voters<'a>(
         &'a self,
         saved: &'a Saved,
-        roster: &'a Roster,
+        member_table: &'a MemberTable,
     ) -> impl Iterator<Item = &'a SavedVoter> {
         saved
             .listed()
-            .filter(move |voter| !saved.is_mine(voter.id, roster) && !self.given_up.contains(&voter.id))
+            .filter(move |voter| !saved.is_mine(voter.id, member_table) && !self.given_up.contains(&voter.id))
     }
 
     /// The survivors that this member knows of, and that it does not know to have returned.
     pub fn survivors<'a>(
         &'a self,
         saved: &'a Saved,
-        roster: &'a Roster,
+        member_table: &'a MemberTable,
     ) -> impl Iterator<Item = SavedVoter> + 'a {
         let is_open = move |id: MemberId| {
-            self.awaits_survivors(saved, roster)
+            self.awaits_survivors(saved, member_table)
                 && !(self.returned.contains(&id)
                     || self.given_up.contains(&id)
                     || saved.is_listed(id)
-                    || saved.is_mine(id, roster))
+                    || saved.is_mine(id, member_table))
         };
         let linked = self.linked.iter().filter(move |(id, _)| !saved.survivors.contains_key(id));
         let open = saved.survivors.iter().chain(linked).filter(move |(id, _)| is_open(**id));
@@ -123,15 +123,22 @@ impl Wait {
     }
 
     /// The directories that may have newer updates than any that has returned. Can contain duplicates.
-    fn absent<'a>(&'a self, saved: &'a Saved, roster: &'a Roster) -> impl Iterator<Item = SavedVoter> + 'a {
-        let of_voters =
-            self.awaited_voters(saved, roster).flat_map(move |voter| match self.successors.get(&voter.id) {
-                Some(source) if roster.is_live(source.id) || source.is_merged && source.awaits.is_empty() => {
+    fn absent<'a>(
+        &'a self,
+        saved: &'a Saved,
+        member_table: &'a MemberTable,
+    ) -> impl Iterator<Item = SavedVoter> + 'a {
+        let of_voters = self.awaited_voters(saved, member_table).flat_map(move |voter| {
+            match self.successors.get(&voter.id) {
+                Some(source)
+                    if member_table.is_live(source.id) || source.is_merged && source.awaits.is_empty() =>
+                {
                     source.awaits.as_slice()
                 }
                 _ => std::slice::from_ref(voter),
-            });
-        let own = saved.is_voter(roster).then(|| self.survivors(saved, roster));
+            }
+        });
+        let own = saved.is_voter(member_table).then(|| self.survivors(saved, member_table));
         of_voters.cloned().chain(own.into_iter().flatten())
     }
 
@@ -139,13 +146,17 @@ impl Wait {
     pub fn missing<'a>(
         &'a self,
         saved: &'a Saved,
-        roster: &'a Roster,
+        member_table: &'a MemberTable,
     ) -> impl Iterator<Item = SavedVoter> + 'a {
-        self.voucher(roster).is_none().then(|| self.absent(saved, roster)).into_iter().flatten()
+        self.voucher(member_table).is_none().then(|| self.absent(saved, member_table)).into_iter().flatten()
     }
 
-    fn sources<'a>(&'a self, saved: &'a Saved, roster: &'a Roster) -> impl Iterator<Item = &'a Source> {
-        self.awaited_voters(saved, roster).filter_map(move |voter| self.successors.get(&voter.id))
+    fn sources<'a>(
+        &'a self,
+        saved: &'a Saved,
+        member_table: &'a MemberTable,
+    ) -> impl Iterator<Item = &'a Source> {
+        self.awaited_voters(saved, member_table).filter_map(move |voter| self.successors.get(&voter.id))
     }
 
     /// The members with a voter's directory that are still waiting for survivors.
@@ -154,12 +165,12 @@ impl Wait {
     }
 
     /// The peers that this member must still compare entries with.
-    pub fn unmerged(&self, saved: &Saved, roster: &Roster) -> Vec<MemberId> {
-        let voucher = self.voucher(roster);
+    pub fn unmerged(&self, saved: &Saved, member_table: &MemberTable) -> Vec<MemberId> {
+        let voucher = self.voucher(member_table);
         if voucher.is_some() && !self.is_synced_alone {
             return Vec::new();
         }
-        self.sources(saved, roster)
+        self.sources(saved, member_table)
             .chain(voucher)
             .filter(|source| !source.is_merged)
             .map(|source| source.id)
@@ -167,12 +178,12 @@ impl Wait {
     }
 
     /// Whether this member has all confirmed updates as soon as it is synced.
-    fn has_merged(&self, saved: &Saved, roster: &Roster) -> bool {
+    fn has_merged(&self, saved: &Saved, member_table: &MemberTable) -> bool {
         let has_directories = || {
-            self.absent(saved, roster).next().is_none()
-                && self.sources(saved, roster).all(|source| source.is_merged)
+            self.absent(saved, member_table).next().is_none()
+                && self.sources(saved, member_table).all(|source| source.is_merged)
         };
-        match self.voucher(roster) {
+        match self.voucher(member_table) {
             Some(voucher) => {
                 voucher.is_merged
                     || !self.is_synced_alone
@@ -184,19 +195,19 @@ impl Wait {
 
     /// Whether updates must wait. They also wait for the merge, because they would otherwise stop again when
     /// one of the returned members leaves.
-    pub fn blocks_updates(&self, saved: &Saved, roster: &Roster) -> bool {
+    pub fn blocks_updates(&self, saved: &Saved, member_table: &MemberTable) -> bool {
         // A member that restarts beside running members does not hold up their updates.
         let kept_running = |voucher: &Source| {
-            let started = roster.profile(voucher.id).map_or(0, |profile| profile.generation.0);
+            let started = member_table.profile(voucher.id).map_or(0, |profile| profile.generation.0);
             saved.previous.as_ref().is_none_or(|previous| started < previous.seen.0)
         };
         let may_run = || {
             self.is_merge_slow
                 || self.is_running
-                || self.voucher(roster).is_some_and(kept_running)
-                || self.has_merged(saved, roster)
+                || self.voucher(member_table).is_some_and(kept_running)
+                || self.has_merged(saved, member_table)
         };
-        self.missing(saved, roster).next().is_some() || !may_run()
+        self.missing(saved, member_table).next().is_some() || !may_run()
     }
 
     /// Records that `from` has the directory of the processes `ids`, and names these survivors. Its voter list
@@ -208,10 +219,10 @@ impl Wait {
         ids: &[MemberId],
         survivors: &[SavedVoter],
         saved: &Saved,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) {
         self.successors.retain(|id, _| saved.is_listed(*id));
-        let awaits_survivors = self.awaits_survivors(saved, roster);
+        let awaits_survivors = self.awaits_survivors(saved, member_table);
         let mut is_from_voter = false;
         for id in ids.iter().filter(|id| saved.is_listed(**id)) {
             let source = self.successors.entry(*id).or_insert_with(|| Source::new(now, from));
@@ -222,7 +233,7 @@ impl Wait {
             source.awaits = if awaits_survivors { survivors.to_vec() } else { Vec::new() };
             is_from_voter = true;
         }
-        if !saved.is_voter(roster) || self.linked.len() >= REPORTED_MEMBERS_MAX {
+        if !saved.is_voter(member_table) || self.linked.len() >= REPORTED_MEMBERS_MAX {
             return;
         }
         for id in ids {
@@ -234,8 +245,8 @@ impl Wait {
         }
     }
 
-    pub fn record_voucher(&mut self, now: Now, from: MemberId, roster: &Roster) {
-        if self.voucher(roster).is_none() {
+    pub fn record_voucher(&mut self, now: Now, from: MemberId, member_table: &MemberTable) {
+        if self.voucher(member_table).is_none() {
             self.voucher = Some(Source::new(now, from));
         }
     }
@@ -260,13 +271,13 @@ impl Wait {
 
     /// Advances the timers. Returns whether this member can now assume that it has all confirmed updates, once
     /// it is synced.
-    pub fn check(&mut self, now: Mono, is_synced: bool, saved: &Saved, roster: &Roster) -> bool {
-        self.is_synced_alone |= is_synced && self.voucher(roster).is_none();
-        let is_complete = self.missing(saved, roster).next().is_none();
+    pub fn check(&mut self, now: Mono, is_synced: bool, saved: &Saved, member_table: &MemberTable) -> bool {
+        self.is_synced_alone |= is_synced && self.voucher(member_table).is_none();
+        let is_complete = self.missing(saved, member_table).next().is_none();
         if self.is_complete != is_complete {
             (self.is_complete, self.since) = (is_complete, now);
         }
         self.is_merge_slow = is_complete && self.since + MERGE_HOLD <= now;
-        self.has_merged(saved, roster) || is_complete && self.since + ENTRY_MATCH_TIMEOUT <= now
+        self.has_merged(saved, member_table) || is_complete && self.since + ENTRY_MATCH_TIMEOUT <= now
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use hearsay_locks::types::Term;
 
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::time::{Mono, Now, Second};
 
 #[cfg_attr(feature = "explore", derive(Clone))]
@@ -56,8 +56,8 @@ impl Absence {
     }
 
     /// Whether every update that this member has missed is on a live member, where a round finds it.
-    pub fn is_covered(&self, roster: &Roster) -> bool {
-        self.is_covered_by(|id| roster.is_live(id))
+    pub fn is_covered(&self, member_table: &MemberTable) -> bool {
+        self.is_covered_by(|id| member_table.is_live(id))
     }
 
     /// Whether every update that this member has missed and not yet merged is on one of these members.
@@ -66,17 +66,17 @@ impl Absence {
     }
 
     /// Whether this member has the updates that it missed.
-    pub fn is_over(&self, roster: &Roster) -> bool {
-        self.is_covered_by(|id| id == roster.my_id())
+    pub fn is_over(&self, member_table: &MemberTable) -> bool {
+        self.is_covered_by(|id| id == member_table.my_id())
     }
 
     /// The other voters whose entries this member has not matched, whether or not they are live.
-    pub fn outstanding(&self, roster: &Roster) -> impl Iterator<Item = MemberId> {
-        self.term.voters.iter().copied().filter(|id| *id != roster.my_id() && !self.merged.contains(id))
+    pub fn outstanding(&self, member_table: &MemberTable) -> impl Iterator<Item = MemberId> {
+        self.term.voters.iter().copied().filter(|id| *id != member_table.my_id() && !self.merged.contains(id))
     }
 
     /// The live voters that this member has yet to compare entries with.
-    pub fn unmerged(&self, roster: &Roster) -> Vec<MemberId> {
-        self.outstanding(roster).filter(|id| roster.is_live(*id)).collect()
+    pub fn unmerged(&self, member_table: &MemberTable) -> Vec<MemberId> {
+        self.outstanding(member_table).filter(|id| member_table.is_live(*id)).collect()
     }
 }

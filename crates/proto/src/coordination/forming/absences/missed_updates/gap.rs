@@ -10,7 +10,7 @@ use hearsay_locks::types::Term;
 
 use super::absence::Absence;
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::GapReport;
 use crate::time::{Mono, Now, Second};
 
@@ -22,7 +22,7 @@ const REPORTS_MAX: usize = 16;
 
 /// What [`Gap::check`] needs from the other components.
 pub(super) struct GapView<'a> {
-    pub roster: &'a Roster,
+    pub member_table: &'a MemberTable,
     pub term: Option<&'a Term>,
     /// Whether a member that is not live may still be running.
     pub may_return: &'a dyn Fn(MemberId) -> bool,
@@ -155,40 +155,43 @@ impl Gap {
     }
 
     /// Whether the sender of `report` has the missed updates, except those that alive members have.
-    fn vouches(&self, report: &GapReport, roster: &Roster) -> bool {
+    fn vouches(&self, report: &GapReport, member_table: &MemberTable) -> bool {
         report.term.as_ref().is_some_and(|term| {
             term.group == self.absence.term.group
                 && self.first_term().is_none_or(|first| first.number < term.number)
-                && (!report.is_stale || term.is_quorum(&BTreeSet::new(), |id| roster.is_alive(id)))
+                && (!report.is_stale || term.is_quorum(&BTreeSet::new(), |id| member_table.is_alive(id)))
         })
     }
 
     /// Whether the entries of the sender of `report` close the gap, or reduce it to that sender's own. A full peer
     /// can only tell a new member in which term the inherited gap began.
-    fn is_narrowed_by(&self, report: &GapReport, roster: &Roster) -> bool {
-        self.vouches(report, roster) && (!report.is_partial || report.is_stale && self.has_later_term)
+    fn is_narrowed_by(&self, report: &GapReport, member_table: &MemberTable) -> bool {
+        self.vouches(report, member_table) && (!report.is_partial || report.is_stale && self.has_later_term)
     }
 
-    fn has_voucher(&self, roster: &Roster) -> bool {
-        self.later_voters.keys().any(|id| roster.is_alive(*id))
-            || self.reports.iter().any(|(id, report)| roster.is_alive(*id) && self.vouches(report, roster))
+    fn has_voucher(&self, member_table: &MemberTable) -> bool {
+        self.later_voters.keys().any(|id| member_table.is_alive(*id))
+            || self
+                .reports
+                .iter()
+                .any(|(id, report)| member_table.is_alive(*id) && self.vouches(report, member_table))
     }
 
     /// See [`MissedUpdates::needs_voucher`](super::MissedUpdates::needs_voucher).
-    pub fn needs_voucher(&self, roster: &Roster) -> bool {
-        self.has_later_term && !self.has_voucher(roster)
+    pub fn needs_voucher(&self, member_table: &MemberTable) -> bool {
+        self.has_later_term && !self.has_voucher(member_table)
     }
 
     /// Whether a copy of the entries of `peer` would bring this member closer to having all updates.
-    pub fn gains_from(&self, peer: MemberId, report: &GapReport, roster: &Roster) -> bool {
-        self.is_narrowed_by(report, roster)
-            || !self.has_later_term && self.absence.outstanding(roster).any(|id| id == peer)
+    pub fn gains_from(&self, peer: MemberId, report: &GapReport, member_table: &MemberTable) -> bool {
+        self.is_narrowed_by(report, member_table)
+            || !self.has_later_term && self.absence.outstanding(member_table).any(|id| id == peer)
     }
 
     /// Records that this member has all entries that `peer` had after the absence, when its `report` held. Returns
     /// whether that closes the gap.
-    pub fn record_copy(&mut self, peer: MemberId, report: &GapReport, roster: &Roster) -> bool {
-        if let Some(term) = report.term.as_ref().filter(|_| self.is_narrowed_by(report, roster)) {
+    pub fn record_copy(&mut self, peer: MemberId, report: &GapReport, member_table: &MemberTable) -> bool {
+        if let Some(term) = report.term.as_ref().filter(|_| self.is_narrowed_by(report, member_table)) {
             if !report.is_stale {
                 return true;
             }
@@ -198,20 +201,31 @@ impl Gap {
         if !self.has_later_term {
             self.absence.record_match(peer);
         }
-        self.absence.is_over(roster)
+        self.absence.is_over(member_table)
     }
 
     /// As [`Gap::record_copy`], for equal entries in the snapshot of second `settled`.
-    pub fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, roster: &Roster) -> bool {
+    pub fn record_match(
+        &mut self,
+        now: Now,
+        peer: MemberId,
+        settled: Second,
+        member_table: &MemberTable,
+    ) -> bool {
         // A header does not say whether its sender waits for directories itself.
         let is_complete = self.later_voters.get(&peer) == Some(&true) && !self.may_need_directories();
         let report = self.reports.get(&peer).cloned().unwrap_or_default();
-        self.absence.precedes(now, settled) && (is_complete || self.record_copy(peer, &report, roster))
+        self.absence.precedes(now, settled) && (is_complete || self.record_copy(peer, &report, member_table))
     }
 
     /// The members to compare entries with, after a match with any peer in the snapshot `settled`. Asking earlier
     /// would make the voters repair every returning member of a large cluster.
-    pub fn take_comparisons(&mut self, now: Now, settled: Second, roster: &Roster) -> Vec<MemberId> {
+    pub fn take_comparisons(
+        &mut self,
+        now: Now,
+        settled: Second,
+        member_table: &MemberTable,
+    ) -> Vec<MemberId> {
         // After a loss, the remaining voters are too few to be sure, but any of them may still have the updates.
         let has_sources = matches!(self.supply, Supply::Reachable | Supply::Lost);
         if !has_sources || settled == self.compared || !self.absence.precedes(now, settled) {
@@ -219,9 +233,9 @@ impl Gap {
         }
         self.compared = settled;
         let voters = self.later_voters.iter().filter(|(_, is_complete)| **is_complete).map(|(id, _)| *id);
-        let others = self.reports.iter().filter(|(_, report)| self.is_narrowed_by(report, roster));
-        let voucher = voters.chain(others.map(|(id, _)| *id)).find(|id| roster.is_alive(*id));
-        voucher.map_or_else(|| self.absence.unmerged(roster), |id| vec![id])
+        let others = self.reports.iter().filter(|(_, report)| self.is_narrowed_by(report, member_table));
+        let voucher = voters.chain(others.map(|(id, _)| *id)).find(|id| member_table.is_alive(*id));
+        voucher.map_or_else(|| self.absence.unmerged(member_table), |id| vec![id])
     }
 
     /// Records that an operator has removed the member `id`, and so knows of the loss. `is_saved` is whether it is a
@@ -240,14 +254,14 @@ impl Gap {
         matches!(self.directories, Directories::Fallback { .. })
     }
 
-    fn needs_directories(&self, roster: &Roster) -> bool {
-        self.may_need_directories() && (self.has_later_term || !self.absence.is_covered(roster))
+    fn needs_directories(&self, member_table: &MemberTable) -> bool {
+        self.may_need_directories() && (self.has_later_term || !self.absence.is_covered(member_table))
     }
 
     /// Once only directories may have the missed updates, returns the voters that an operator has given up.
-    pub fn take_need_for_directories(&mut self, roster: &Roster) -> Option<Vec<MemberId>> {
+    pub fn take_need_for_directories(&mut self, member_table: &MemberTable) -> Option<Vec<MemberId>> {
         let Directories::Fallback { given_up } = &self.directories else { return None };
-        let given_up = self.needs_directories(roster).then(|| given_up.clone())?;
+        let given_up = self.needs_directories(member_table).then(|| given_up.clone())?;
         self.directories = Directories::Awaited;
         Some(given_up)
     }
@@ -257,8 +271,8 @@ impl Gap {
     }
 
     /// Whether this member has yet to find out where the missed updates are.
-    pub fn is_undecided(&self, roster: &Roster) -> bool {
-        matches!(self.supply, Supply::Unknown(_)) || self.needs_directories(roster)
+    pub fn is_undecided(&self, member_table: &MemberTable) -> bool {
+        matches!(self.supply, Supply::Unknown(_)) || self.needs_directories(member_table)
     }
 
     pub fn is_lost(&self) -> bool {
@@ -277,34 +291,37 @@ impl Gap {
 
     /// Checks whether updates can run in the current term, and whether the missed updates may be lost.
     pub fn check(&mut self, now: Mono, view: &GapView<'_>) {
-        let GapView { roster, may_return, search_time, .. } = *view;
+        let GapView { member_table, may_return, search_time, .. } = *view;
         let term = &view.term.unwrap_or(&self.absence.term).clone();
         let is_same_group = term.group == self.absence.term.group;
         // A non-voter does not wait for replaced voters. If a current voter is stale, that voter blocks updates.
         let still_votes = |id| term.voters.contains(&id);
         if is_same_group
-            && !still_votes(roster.my_id())
-            && !self.absence.is_covered_by(|id| roster.is_alive(id) || still_votes(id))
+            && !still_votes(member_table.my_id())
+            && !self.absence.is_covered_by(|id| member_table.is_alive(id) || still_votes(id))
         {
             self.absence.replace_term(term);
             self.has_later_term = true;
         }
         self.later_voters.retain(|id, _| still_votes(*id) || self.absence.term.voters.contains(id));
-        self.reports.retain(|id, _| roster.is_live(*id));
+        self.reports.retain(|id, _| member_table.is_live(*id));
         // A suspect does not count, because a round that this member answers now may finish after its death.
-        let is_reachable = self.absence.is_covered_by(|id| roster.is_alive(id)) || self.has_voucher(roster);
+        let is_reachable =
+            self.absence.is_covered_by(|id| member_table.is_alive(id)) || self.has_voucher(member_table);
         let is_exposed = !is_reachable && self.absence.term != *term;
         let is_awaited = |id: &MemberId| {
-            is_exposed && !roster.is_alive(*id) && (roster.is_live(*id) || is_same_group && may_return(*id))
+            is_exposed
+                && !member_table.is_alive(*id)
+                && (member_table.is_live(*id) || is_same_group && may_return(*id))
         };
-        self.awaited = self.absence.outstanding(roster).filter(is_awaited).collect();
+        self.awaited = self.absence.outstanding(member_table).filter(is_awaited).collect();
         if self.awaited.is_empty() {
             self.unblocked_at = now;
         }
         let is_missing = is_exposed
             && self.awaited.is_empty()
             && !self.may_need_directories()
-            && term.is_quorum(&BTreeSet::new(), |id| roster.is_live(id));
+            && term.is_quorum(&BTreeSet::new(), |id| member_table.is_live(id));
         self.supply = match self.supply {
             _ if is_reachable => Supply::Reachable,
             _ if !is_missing => Supply::Unreachable,
@@ -318,7 +335,7 @@ impl Gap {
         if self.is_lost() {
             (self.has_later_term, self.directories) = (false, Directories::None);
         }
-        let polls = is_exposed && !self.is_lost() || self.needs_voucher(roster);
+        let polls = is_exposed && !self.is_lost() || self.needs_voucher(member_table);
         self.poll_at = polls.then(|| self.poll_at.unwrap_or(now));
     }
 

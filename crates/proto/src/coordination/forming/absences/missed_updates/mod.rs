@@ -18,8 +18,8 @@ use hearsay_locks::types::Term;
 
 use self::gap::{Cause, Gap, GapView};
 use crate::shared::member::{Incarnation, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::moment::Moment;
-use crate::shared::roster::Roster;
 use crate::time::{Mono, Now, Second};
 
 /// How long `health()` reports a loss.
@@ -77,14 +77,14 @@ impl MissedUpdates {
     }
 
     /// Whether this member may have missed updates that no reachable member has.
-    pub(super) fn blocks_updates(&self, roster: &Roster) -> bool {
-        self.awaited().is_some() || self.gap.as_ref().is_some_and(|gap| gap.is_undecided(roster))
+    pub(super) fn blocks_updates(&self, member_table: &MemberTable) -> bool {
+        self.awaited().is_some() || self.gap.as_ref().is_some_and(|gap| gap.is_undecided(member_table))
     }
 
     /// Whether this member's own updates must wait for a voucher. A stale voter answers as soon as it reaches the
     /// members that have the updates, but only its report shows whether this member's round includes them.
-    pub fn needs_voucher(&self, roster: &Roster) -> bool {
-        self.gap.as_ref().is_some_and(|gap| gap.needs_voucher(roster))
+    pub fn needs_voucher(&self, member_table: &MemberTable) -> bool {
+        self.gap.as_ref().is_some_and(|gap| gap.needs_voucher(member_table))
     }
 
     /// The unreachable voters that updates wait for, and since when. A cluster without updates waits for nobody.
@@ -123,9 +123,9 @@ impl MissedUpdates {
         now: Now,
         peer: MemberId,
         settled: Second,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) {
-        self.gap.take_if(|gap| gap.record_match(now, peer, settled, roster));
+        self.gap.take_if(|gap| gap.record_match(now, peer, settled, member_table));
     }
 
     /// Records that this member has become synced from `sources` alone, whichever other peers it has tried.
@@ -134,12 +134,12 @@ impl MissedUpdates {
     }
 
     /// Opens the gap of a synced member that has copied a stale peer.
-    fn inherit_gap(&mut self, now: Now, term: &Term, roster: &Roster) {
+    fn inherit_gap(&mut self, now: Now, term: &Term, member_table: &MemberTable) {
         if self.stale_sources.is_empty() {
             return;
         }
         self.stale_sources.clear();
-        let is_voter = term.voters.contains(&roster.my_id());
+        let is_voter = term.voters.contains(&member_table.my_id());
         if is_voter && self.gap.is_none() {
             // An unsynced member gets a vote only as a last resort, so an up-to-date voter is unlikely to exist.
             self.lost_at = Some(now.mono);
@@ -170,8 +170,8 @@ impl MissedUpdates {
     }
 
     /// Whether the member table or the term has changed since the last call.
-    fn take_change(&mut self, roster: &Roster, term: &Term) -> bool {
-        let changes = (roster.changes(), term.number);
+    fn take_change(&mut self, member_table: &MemberTable, term: &Term) -> bool {
+        let changes = (member_table.changes(), term.number);
         std::mem::replace(&mut self.checked_changes, changes) != changes
     }
 
@@ -181,14 +181,18 @@ impl MissedUpdates {
     }
 
     /// Once only directories may have the missed updates, returns the voters that an operator has given up.
-    pub(super) fn take_need_for_directories(&mut self, roster: &Roster) -> Option<Vec<MemberId>> {
-        self.gap.as_mut()?.take_need_for_directories(roster)
+    pub(super) fn take_need_for_directories(&mut self, member_table: &MemberTable) -> Option<Vec<MemberId>> {
+        self.gap.as_mut()?.take_need_for_directories(member_table)
     }
 
     /// While this member may need directories: the time since its return, and the voters that it has yet to match.
-    pub(super) fn unmatched_voters(&self, now: Mono, roster: &Roster) -> Option<(Duration, Vec<MemberId>)> {
+    pub(super) fn unmatched_voters(
+        &self,
+        now: Mono,
+        member_table: &MemberTable,
+    ) -> Option<(Duration, Vec<MemberId>)> {
         let absence = self.gap.as_ref().filter(|gap| gap.may_need_directories())?.absence();
-        Some((absence.age(now), absence.unmerged(roster)))
+        Some((absence.age(now), absence.unmerged(member_table)))
     }
 
     /// See [`Gap::record_removal`].
@@ -211,7 +215,7 @@ impl MissedUpdates {
     }
 
     fn check(&mut self, now: Mono, view: &GapView<'_>) {
-        self.gap.take_if(|gap| gap.absence().is_over(view.roster));
+        self.gap.take_if(|gap| gap.absence().is_over(view.member_table));
         let Some(gap) = &mut self.gap else { return };
         gap.check(now, view);
         if gap.take_loss() {
@@ -219,7 +223,7 @@ impl MissedUpdates {
         }
         if gap.is_lost() {
             self.followed_group = None;
-            self.gap.take_if(|gap| gap.absence().unmerged(view.roster).is_empty());
+            self.gap.take_if(|gap| gap.absence().unmerged(view.member_table).is_empty());
         }
     }
 }

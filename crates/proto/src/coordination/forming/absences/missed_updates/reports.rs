@@ -8,7 +8,7 @@ use hearsay_locks::types::Term;
 use super::MissedUpdates;
 use crate::coordination::forming::{Action, Context, Forming, View};
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{GapReport, Message};
 
 /// How many random peers a member polls besides the voters.
@@ -32,9 +32,9 @@ impl MissedUpdates {
         from: MemberId,
         finished: u32,
         report: &GapReport,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> u32 {
-        let Some(gap) = self.gap.as_mut().filter(|gap| gap.gains_from(from, report, roster)) else {
+        let Some(gap) = self.gap.as_mut().filter(|gap| gap.gains_from(from, report, member_table)) else {
             return 0;
         };
         if finished != self.gap_number {
@@ -44,7 +44,7 @@ impl MissedUpdates {
             // Only a valid report narrows an inherited gap, and its sender may be the last voter that is not stale.
             self.followed_group = Some(gap.absence().term.group);
         }
-        self.gap.take_if(|gap| gap.record_copy(from, report, roster));
+        self.gap.take_if(|gap| gap.record_copy(from, report, member_table));
         0
     }
 }
@@ -63,10 +63,10 @@ impl Forming {
         if !self.missed.gap.as_mut().is_some_and(|gap| gap.take_poll(cx.now.mono)) {
             return;
         }
-        let roster = cx.view.roster;
-        let mut peers = BTreeSet::from_iter(roster.pick_live(cx.rng, POLL_FANOUT));
+        let member_table = cx.view.member_table;
+        let mut peers = BTreeSet::from_iter(member_table.pick_live(cx.rng, POLL_FANOUT));
         peers.extend(cx.locks.term().iter().flat_map(|term| &term.voters));
-        peers.retain(|id| *id != roster.my_id() && roster.is_live(*id));
+        peers.retain(|id| *id != member_table.my_id() && member_table.is_live(*id));
         cx.actions.extend(peers.into_iter().map(|to| Action::Send { to, message: Message::GapPoll }));
     }
 
@@ -85,7 +85,7 @@ impl Forming {
         report: &GapReport,
     ) {
         let awaited_directories = self.missed.awaits_directories();
-        let gap = self.missed.handle_offer(from, finished, report, cx.view.roster);
+        let gap = self.missed.handle_offer(from, finished, report, cx.view.member_table);
         if awaited_directories && self.missed.gap.is_none() {
             self.cold_start.record_catch_up(cx.now, from);
         }

@@ -9,8 +9,8 @@ use super::gap::{Cause, GapView};
 use crate::coordination::forming::absences::cold_start::has_storage;
 use crate::coordination::forming::{Context, Forming};
 use crate::shared::member::{Incarnation, Liveness, MemberId};
+use crate::shared::member_table::MemberTable;
 use crate::shared::moment::Moment;
-use crate::shared::roster::Roster;
 use crate::time::{Now, Second};
 
 /// How long a member searches for a voucher among near peers before it reports a loss.
@@ -28,18 +28,19 @@ impl Forming {
             .copied()
             .filter(|id| self.has_exit_evidence(&cx.view, cx.locks, *id))
             .collect();
-        term.is_quorum(&exited, |id| id != cx.view.roster.my_id() && is_away(id))
+        term.is_quorum(&exited, |id| id != cx.view.member_table.my_id() && is_away(id))
     }
 
     /// Records that the other voters may have declared this member dead, and confirmed updates without it.
     pub fn record_absence(&mut self, cx: &mut Context<'_>) {
         let term = cx.locks.term().filter(|_| self.could_continue_without_me(cx, |_| true));
-        let (Some(term), roster) = (term, cx.view.roster) else { return };
-        let has_directories = self.cold_start.has_peer_directories(roster);
+        let (Some(term), member_table) = (term, cx.view.member_table) else { return };
+        let has_directories = self.cold_start.has_peer_directories(member_table);
         if has_directories {
             self.cold_start.compare_again(cx.now.mono);
         }
-        let lacks_storage = |id: &MemberId| roster.profile(*id).is_some() && !has_storage(*id, roster);
+        let lacks_storage =
+            |id: &MemberId| member_table.profile(*id).is_some() && !has_storage(*id, member_table);
         let reports_loss = !has_directories || term.voters.iter().any(lacks_storage);
         let has_directories = has_directories && !self.cold_start.is_waiting();
         self.missed.record_gap(cx.now, term, Cause::Absence { has_directories, reports_loss });
@@ -68,7 +69,7 @@ impl Forming {
     /// Checks whether this member is on the minority side of a partition. The other side may have suspected it
     /// first, so half of the patience counts.
     pub fn detect_minority(&mut self, cx: &mut Context<'_>) {
-        let is_cut_off = self.could_continue_without_me(cx, |id| !cx.view.roster.is_alive(id));
+        let is_cut_off = self.could_continue_without_me(cx, |id| !cx.view.member_table.is_alive(id));
         let lasted = self.missed.track_cut_off(cx.now.mono, is_cut_off);
         if lasted.is_some_and(|lasted| lasted >= cx.view.config.detector.patience / 2) {
             self.record_absence(cx);
@@ -77,34 +78,34 @@ impl Forming {
 
     /// Checks whether this member has caught up, must search for a voucher, or has lost updates.
     pub(in crate::coordination::forming) fn check_gap(&mut self, cx: &mut Context<'_>) {
-        let (now, roster, term) = (cx.now, cx.view.roster, cx.locks.term());
+        let (now, member_table, term) = (cx.now, cx.view.member_table, cx.locks.term());
         let may_return = |id| {
             let after = cx.view.config.locks.presume_dead_after.map(Duration::from_micros);
-            let presumed_at = roster.presumable_from(id).zip(after).map(|(from, after)| from + after);
-            roster.liveness(id) == Some(Liveness::Dead)
+            let presumed_at = member_table.presumable_from(id).zip(after).map(|(from, after)| from + after);
+            member_table.liveness(id) == Some(Liveness::Dead)
                 && !cx.locks.counts_as_exited(id)
                 && presumed_at.is_none_or(|at| now.mono < at)
         };
         let search_time = cx.view.observed.farthest_round_trip().timeout(VOUCHER_SEARCH_TIME, 4);
-        self.missed.check(now.mono, &GapView { roster, term, may_return: &may_return, search_time });
+        self.missed.check(now.mono, &GapView { member_table, term, may_return: &may_return, search_time });
         self.poll_for_voucher(cx);
     }
 
     /// Checks whether this member has caught up or lost updates, and whether it has been absent again.
     pub fn check_missed_updates(&mut self, cx: &mut Context<'_>, pause: Duration, silence: Duration) {
-        let roster = cx.view.roster;
+        let member_table = cx.view.member_table;
         if let Some(term) = cx.locks.term().filter(|_| cx.view.join.is_synced) {
-            self.missed.inherit_gap(cx.now, term, roster);
-            self.missed.record_up_to_date(roster.my_id(), term);
+            self.missed.inherit_gap(cx.now, term, member_table);
+            self.missed.record_up_to_date(member_table.my_id(), term);
         }
         if self.missed.gap.is_some() {
             self.check_gap(cx);
         }
-        let Some(term) = cx.locks.term().filter(|term| term.voters != [roster.my_id()]) else {
+        let Some(term) = cx.locks.term().filter(|term| term.voters != [member_table.my_id()]) else {
             self.missed.cut_off_since = None;
             return;
         };
-        if self.missed.take_change(roster, term) {
+        if self.missed.take_change(member_table, term) {
             self.detect_minority(cx);
         }
         self.detect_absence(cx, pause, silence);
@@ -126,15 +127,15 @@ impl Forming {
     }
 
     /// Records that this member may become synced from the state of a stale peer.
-    pub fn record_stale_source(&mut self, id: MemberId, roster: &Roster) {
-        self.missed.stale_sources.retain(|id| roster.liveness(*id).is_some());
+    pub fn record_stale_source(&mut self, id: MemberId, member_table: &MemberTable) {
+        self.missed.stale_sources.retain(|id| member_table.liveness(*id).is_some());
         self.missed.stale_sources.insert(id);
     }
 
     /// Records that this member has become synced from `sources` alone.
-    pub fn record_synced_from(&mut self, sources: &[MemberId], roster: &Roster) {
+    pub fn record_synced_from(&mut self, sources: &[MemberId], member_table: &MemberTable) {
         // The record of a stale source is dropped with its member.
-        if sources.iter().all(|id| roster.liveness(*id).is_some()) {
+        if sources.iter().all(|id| member_table.liveness(*id).is_some()) {
             self.missed.record_synced_from(sources);
         }
     }
@@ -155,7 +156,12 @@ impl Forming {
     }
 
     /// The members to compare entries with, after a match with any peer in the snapshot `settled`.
-    pub fn take_comparisons(&mut self, now: Now, settled: Second, roster: &Roster) -> Vec<MemberId> {
-        self.missed.gap.as_mut().map_or_else(Vec::new, |gap| gap.take_comparisons(now, settled, roster))
+    pub fn take_comparisons(
+        &mut self,
+        now: Now,
+        settled: Second,
+        member_table: &MemberTable,
+    ) -> Vec<MemberId> {
+        self.missed.gap.as_mut().map_or_else(Vec::new, |gap| gap.take_comparisons(now, settled, member_table))
     }
 }

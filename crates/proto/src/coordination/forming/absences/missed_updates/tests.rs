@@ -26,7 +26,7 @@ fn returned() -> MissedUpdates {
 }
 
 /// The member table of the first of the `alive` members.
-fn roster(alive: &[u64]) -> Roster {
+fn member_table(alive: &[u64]) -> MemberTable {
     let member = |id: u64| {
         let profile = Arc::new(Profile {
             name: format!("m{id}").into(),
@@ -38,16 +38,17 @@ fn roster(alive: &[u64]) -> Roster {
         });
         Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive }
     };
-    let mut roster = Roster::new(RecordHasher::new("test"), member(alive[0]), 7, 64, REPORT_TTL);
-    alive[1..].iter().for_each(|id| _ = roster.merge(RETURN, &member(*id)));
-    roster
+    let mut member_table = MemberTable::new(RecordHasher::new("test"), member(alive[0]), 7, 64, REPORT_TTL);
+    alive[1..].iter().for_each(|id| _ = member_table.merge(RETURN, &member(*id)));
+    member_table
 }
 
 /// Runs a check on the first of the `alive` members, and returns whom it waits for. Only member 1 has exited.
 fn check(missed: &mut MissedUpdates, secs: u64, voters: &[u64], alive: &[u64]) -> Vec<u64> {
-    let roster = roster(alive);
+    let member_table = member_table(alive);
     let (term, search_time) = (term(voters), Duration::from_secs(1));
-    let view = GapView { roster: &roster, term: Some(&term), may_return: &|id| id.0 != 1, search_time };
+    let view =
+        GapView { member_table: &member_table, term: Some(&term), may_return: &|id| id.0 != 1, search_time };
     missed.check(Mono(0) + Duration::from_secs(secs), &view);
     missed.awaited().map_or(Vec::new(), |(ids, _)| ids.iter().map(|id| id.0).collect())
 }
@@ -63,10 +64,10 @@ fn a_cluster_without_updates_waits_for_nobody() {
 #[test]
 fn a_copy_of_a_stale_member_awaits_a_voucher_or_reports_a_possible_loss() {
     for (voters, is_voter) in [(&[2][..], false), (&[4], true), (&[2, 4], true)] {
-        let (mut missed, roster) = (MissedUpdates::default(), roster(&[4, 2]));
+        let (mut missed, member_table) = (MissedUpdates::default(), member_table(&[4, 2]));
         missed.stale_sources.insert(MemberId(2));
-        missed.inherit_gap(RETURN, &term(voters), &roster);
-        assert_eq!((missed.needs_voucher(&roster), missed.lost_at.is_some()), (!is_voter, is_voter));
+        missed.inherit_gap(RETURN, &term(voters), &member_table);
+        assert_eq!((missed.needs_voucher(&member_table), missed.lost_at.is_some()), (!is_voter, is_voter));
     }
 }
 
@@ -75,7 +76,7 @@ fn a_clock_that_is_set_back_does_not_prolong_the_absence() {
     let now = Now { mono: Mono(0) + Duration::from_secs(5), wall: Wall(25_000) };
     for (settled, is_stale) in [(20, true), (21, false)] {
         let mut missed = returned();
-        missed.record_match(now, MemberId(3), Second(settled), &roster(&[2, 3]));
+        missed.record_match(now, MemberId(3), Second(settled), &member_table(&[2, 3]));
         check(&mut missed, 5, &[1, 2, 3], &[2, 3]);
         assert_eq!(missed.is_stale(), is_stale);
     }
@@ -88,7 +89,7 @@ fn a_non_voter_does_not_catch_up_from_a_stale_coordinator() {
     for (voters, awaited) in [(&[2, 3][..], &[3][..]), (&[2], &[])] {
         check(&mut missed, 1, voters, &[4, 2, 3]);
         missed.gap.as_mut().unwrap().record_sender(MemberId(2), false, false, &term(voters));
-        missed.record_match(RETURN, MemberId(2), LATER, &roster(&[4, 2, 3]));
+        missed.record_match(RETURN, MemberId(2), LATER, &member_table(&[4, 2, 3]));
         assert_eq!(check(&mut missed, 2, voters, &[4, 2]), awaited);
         assert!(missed.is_stale());
     }
@@ -101,7 +102,7 @@ fn only_a_complete_voter_stands_in_for_the_earlier_voters() {
         missed.record_update();
         missed.gap.as_mut().unwrap().record_sender(MemberId(4), is_up_to_date, is_partial, &term(&voters));
         assert_eq!(check(&mut missed, 1, &voters, &voters).is_empty(), is_up_to_date);
-        missed.record_match(RETURN, MemberId(4), LATER, &roster(&voters));
+        missed.record_match(RETURN, MemberId(4), LATER, &member_table(&voters));
         assert_eq!(check(&mut missed, 2, &voters, &[2, 5]).is_empty(), is_up_to_date && !is_partial);
         assert_eq!(missed.lost_at, None);
     }
@@ -136,10 +137,10 @@ fn a_report_prevents_a_loss_only_if_it_covers_the_gap() {
             Cause::Absence { has_directories: false, reports_loss: true },
         );
         check(&mut missed, 1, &[2], &[2, 4]);
-        assert!(missed.blocks_updates(&roster(&[2, 4])));
+        assert!(missed.blocks_updates(&member_table(&[2, 4])));
         missed.gap.as_mut().unwrap().record_report(MemberId(4), report.clone());
         check(&mut missed, 2, &[2], &[2, 4]);
-        missed.record_match(RETURN, MemberId(4), LATER, &roster(&[2, 4]));
+        missed.record_match(RETURN, MemberId(4), LATER, &member_table(&[2, 4]));
         assert_eq!((missed.lost_at.is_none(), missed.is_stale()), (vouches, false), "{report:?}");
     }
 }
@@ -158,14 +159,17 @@ fn a_member_vouches_only_for_a_group_that_it_has_followed_without_a_loss() {
 
 #[test]
 fn a_handover_from_before_the_latest_absence_closes_no_gap() {
-    let (mut missed, roster, report) = (returned(), roster(&[2, 3]), GapReport::default());
-    let earlier = missed.handle_offer(MemberId(3), 0, &report, &roster);
+    let (mut missed, member_table, report) = (returned(), member_table(&[2, 3]), GapReport::default());
+    let earlier = missed.handle_offer(MemberId(3), 0, &report, &member_table);
     missed.record_gap(
         RETURN,
         &term(&[1, 2, 3]),
         Cause::Absence { has_directories: false, reports_loss: true },
     );
-    let later = missed.handle_offer(MemberId(3), earlier, &report, &roster);
+    let later = missed.handle_offer(MemberId(3), earlier, &report, &member_table);
     assert!(missed.is_stale());
-    assert_eq!((missed.handle_offer(MemberId(3), later, &report, &roster), missed.is_stale()), (0, false));
+    assert_eq!(
+        (missed.handle_offer(MemberId(3), later, &report, &member_table), missed.is_stale()),
+        (0, false)
+    );
 }

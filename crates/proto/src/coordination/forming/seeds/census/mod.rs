@@ -54,9 +54,9 @@ impl Census {
     pub fn take(view: &View<'_>, port_state: impl Fn(SocketAddr) -> SeedState) -> Census {
         let mut census = Census::default();
         if view.seeds.lists_me() {
-            census.add(view.roster.me().address().to_string(), SeedState::Own);
+            census.add(view.member_table.me().address().to_string(), SeedState::Own);
         }
-        for sighting in view.seeds.survey(view.roster) {
+        for sighting in view.seeds.survey(view.member_table) {
             match sighting {
                 Sighting::PortOwner(at) => census.add(at.to_string(), SeedState::Own),
                 Sighting::Member(at) => census.add(at.to_string(), SeedState::Live),

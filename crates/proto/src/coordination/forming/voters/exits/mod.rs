@@ -21,7 +21,7 @@ use hearsay_locks::types::{Time, with_drift_margin};
 use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::member::{Generation, HAS_LOCKS, Incarnation, Liveness, MemberId, Profile};
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::rows_read;
 use crate::shared::wire::ProcessRecord;
 use crate::tables::Recent;
@@ -67,7 +67,7 @@ pub struct ExitContext<'a> {
     pub now: Mono,
     /// The current time on the clock of the locks.
     pub lock_time: Time,
-    pub roster: &'a Roster,
+    pub member_table: &'a MemberTable,
     /// The locks, which know the processes that are already considered exited.
     pub locks: &'a Locks,
     pub rng: &'a mut Rng,
@@ -269,8 +269,8 @@ impl ExitDetector {
     }
 
     /// Decides whether the process of the member `id` is running, unreachable or has exited.
-    pub fn verdict(&self, id: MemberId, roster: &Roster, witnesses: Witnesses) -> Verdict {
-        let (instance, liveness) = (self.instances.get(&id), roster.liveness(id));
+    pub fn verdict(&self, id: MemberId, member_table: &MemberTable, witnesses: Witnesses) -> Verdict {
+        let (instance, liveness) = (self.instances.get(&id), member_table.liveness(id));
         let displaced_at = instance.and_then(|instance| instance.displaced_at);
         // Normally a second member must confirm an exit. That cannot happen once a newer process has taken
         // the name, because the old process can no longer be suspected.
@@ -292,9 +292,9 @@ impl ExitDetector {
     }
 
     /// Handles a new member, or a change of a member's liveness or record.
-    pub fn handle_member(&mut self, id: MemberId, roster: &Roster) -> Vec<ExitAction> {
-        let profile = roster.profile(id).filter(|p| p.revision & HAS_LOCKS != 0);
-        let Some((profile, (incarnation, liveness))) = profile.zip(roster.status(id)) else {
+    pub fn handle_member(&mut self, id: MemberId, member_table: &MemberTable) -> Vec<ExitAction> {
+        let profile = member_table.profile(id).filter(|p| p.revision & HAS_LOCKS != 0);
+        let Some((profile, (incarnation, liveness))) = profile.zip(member_table.status(id)) else {
             return Vec::new();
         };
         let (address, has_left) = (profile.address, liveness == Liveness::Left);
@@ -378,17 +378,21 @@ impl ExitDetector {
         &mut self,
         id: MemberId,
         accused: Option<Incarnation>,
-        roster: &Roster,
+        member_table: &MemberTable,
     ) -> Option<ExitAction> {
         let instance = self.instances.get_mut(&id)?;
         instance.has_witness |= accused.is_none() || accused >= instance.incarnation;
-        roster.liveness(id).is_none().then_some(ExitAction::Report(id))
+        member_table.liveness(id).is_none().then_some(ExitAction::Report(id))
     }
 
     /// The processes that may have lost this address, because this member or another live member advertises
     /// it too.
-    pub fn instances_sharing_address(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
-        let is_own = address == roster.me().address();
+    pub fn instances_sharing_address(
+        &self,
+        address: SocketAddr,
+        member_table: &MemberTable,
+    ) -> Vec<MemberId> {
+        let is_own = address == member_table.me().address();
         let live = self.instances_at(address).filter(|(_, instance)| instance.is_live).count();
         self.instances_at(address)
             .filter(|(_, instance)| is_own || live > usize::from(instance.is_live))
@@ -405,10 +409,10 @@ impl ExitDetector {
         address: SocketAddr,
         new_id: Option<MemberId>,
     ) -> Vec<ExitAction> {
-        let is_own = address == cx.roster.me().address();
+        let is_own = address == cx.member_table.me().address();
         let mut actions = Vec::new();
-        for id in self.instances_sharing_address(address, cx.roster) {
-            if cx.locks.has_exited(id) && cx.roster.liveness(id).is_none() {
+        for id in self.instances_sharing_address(address, cx.member_table) {
+            if cx.locks.has_exited(id) && cx.member_table.liveness(id).is_none() {
                 self.forget(id);
                 continue;
             }
@@ -544,11 +548,13 @@ impl ExitDetector {
             None => {}
         }
         self.clear_contest(id);
-        if counted_as_exited && let Some(member) = cx.roster.get(id).or_else(|| cx.roster.successor(id)) {
+        if counted_as_exited
+            && let Some(member) = cx.member_table.get(id).or_else(|| cx.member_table.successor(id))
+        {
             self.refuted.insert(cx.now, id, (member.name().clone(), from));
         }
         let mut actions = vec![ExitAction::Refuted(id)];
-        if cx.roster.is_live(id) {
+        if cx.member_table.is_live(id) {
             actions.push(ExitAction::Report(id));
         }
         // The instance may have answered from a different address than the one in its record.

@@ -19,13 +19,13 @@ impl Forming {
 
     /// Handles a new member, or a change of a member's liveness or record.
     pub fn handle_member(&mut self, cx: &mut Context<'_>, id: MemberId) {
-        self.objections.record_members(cx.view.roster);
-        if cx.view.roster.is_live(id) {
+        self.objections.record_members(cx.view.member_table);
+        if cx.view.member_table.is_live(id) {
             self.saved_term.share_again();
         }
         self.last_voters.record_news();
         report_bootstrap_mode(cx, id);
-        self.with_exits(cx, |exits, cx| exits.handle_member(id, cx.roster));
+        self.with_exits(cx, |exits, cx| exits.handle_member(id, cx.member_table));
     }
 
     /// Records that a newer instance has taken the name of `old`.
@@ -36,7 +36,7 @@ impl Forming {
     /// Records that this or another member has seen the process `id` exit. `accused` is the incarnation number in
     /// the other member's report.
     pub fn handle_witness(&mut self, cx: &mut Context<'_>, id: MemberId, accused: Option<Incarnation>) {
-        self.with_exits(cx, |exits, cx| exits.handle_witness(id, accused, cx.roster));
+        self.with_exits(cx, |exits, cx| exits.handle_witness(id, accused, cx.member_table));
     }
 
     /// Handles a datagram from any process. `acks` are the sequence numbers of its ACKs that were not relayed.
@@ -70,9 +70,11 @@ impl Forming {
         cx: &mut Context<'_>,
         input: impl FnOnce(&mut ExitDetector, &mut ExitContext<'_>) -> A,
     ) {
-        let (now, lock_time, roster) = (cx.now.mono, cx.at(), cx.view.roster);
-        let actions =
-            input(&mut self.exits, &mut ExitContext { now, lock_time, roster, locks: cx.locks, rng: cx.rng });
+        let (now, lock_time, member_table) = (cx.now.mono, cx.at(), cx.view.member_table);
+        let actions = input(
+            &mut self.exits,
+            &mut ExitContext { now, lock_time, member_table, locks: cx.locks, rng: cx.rng },
+        );
         for action in actions {
             self.run_exit_action(cx, action);
         }
@@ -105,7 +107,7 @@ impl Forming {
     }
 
     fn verdict(&self, view: &View<'_>, id: MemberId) -> Verdict {
-        self.exits.verdict(id, view.roster, view.observed.witnesses(id))
+        self.exits.verdict(id, view.member_table, view.observed.witnesses(id))
     }
 
     fn report_verdict(&mut self, cx: &mut Context<'_>, id: MemberId) {
@@ -131,7 +133,7 @@ impl Forming {
         // Only in experiments that disable the `FirstHand` rule: treat a new member record as evidence that
         // earlier processes at the same address have exited.
         if cx.view.config.locks.experiment_disables(LockRule::FirstHand) && new_id.is_some() {
-            let sharing = self.exits.instances_sharing_address(address, cx.view.roster);
+            let sharing = self.exits.instances_sharing_address(address, cx.view.member_table);
             for id in sharing.into_iter().filter(|id| new_id != Some(*id)) {
                 cx.locks.handle_peer(cx.at(), id, Presence::Exited);
             }

@@ -10,14 +10,14 @@ use crate::shared::member::{Claim, Liveness, MemberId};
 use crate::shared::wire::{ForcedTerm, LostProcess, Message, QuorumReport};
 use crate::time::Mono;
 
-fn live_peers(View { roster, .. }: &View<'_>) -> BTreeSet<MemberId> {
-    roster.live_ids().filter(|id| *id != roster.my_id()).collect()
+fn live_peers(View { member_table, .. }: &View<'_>) -> BTreeSet<MemberId> {
+    member_table.live_ids().filter(|id| *id != member_table.my_id()).collect()
 }
 
 fn give_up_lost(cx: &mut Context<'_>, lost: &[LostProcess]) {
     let mut claims = Vec::new();
     for &LostProcess { id, .. } in lost {
-        match cx.view.roster.status(id) {
+        match cx.view.member_table.status(id) {
             Some((_, Liveness::Left)) => {}
             Some((incarnation, _)) => claims.push(Claim::plain(id, incarnation, Liveness::Left)),
             None => cx.locks.presume_exit(cx.at(), id, cx.at()),
@@ -30,9 +30,10 @@ impl Forming {
     /// Advances an operator's recovery of a lost quorum. `has_updates` is whether this member has missed no update.
     pub fn recover(&mut self, cx: &mut Context<'_>, call: RecoveryCall, has_updates: bool) -> RecoveryStatus {
         let (now, view) = (cx.now, cx.view);
-        let roster = view.roster;
+        let member_table = view.member_table;
         let mut peers = live_peers(&view);
-        let is_isolated = !peers.iter().any(|id| roster.is_alive(*id) && view.observed.is_heard(now, *id));
+        let is_isolated =
+            !peers.iter().any(|id| member_table.is_alive(*id) && view.observed.is_heard(now, *id));
         // The only survivor may not have declared its peers dead yet.
         if is_isolated && self.recovery.is_unanswered(now.mono, call) {
             peers.clear();
@@ -44,8 +45,9 @@ impl Forming {
             own.lost.extend(awaited.into_iter().map(|id| self.describe_lost(cx.locks, id, true)));
         }
         let mut missing = self.census(&view).missing();
-        missing.extend(self.cold_start.missing(roster).iter().map(ToString::to_string));
-        let (status, action) = self.recovery.step(now.mono, call, (roster.my_id(), &own), &peers, &missing);
+        missing.extend(self.cold_start.missing(member_table).iter().map(ToString::to_string));
+        let (status, action) =
+            self.recovery.step(now.mono, call, (member_table.my_id(), &own), &peers, &missing);
         if let Some(addresses) = self.recovery.take_pings() {
             addresses.into_iter().for_each(|to| cx.ping(to));
             cx.actions
@@ -64,7 +66,7 @@ impl Forming {
             Some(RecoveryAction::Force { plan, known, base, candidates }) => {
                 // Concurrent initiators must choose the same ID, so it holds the latest start of a member instead
                 // of the current time.
-                let started_ms = roster.live_profiles().map(|p| p.generation.0).fold(1, u64::max);
+                let started_ms = member_table.live_profiles().map(|p| p.generation.0).fold(1, u64::max);
                 let new_group = started_ms << 16 | own.view & 0xffff;
                 let term = cx.locks.force_term(cx.at(), &known, new_group, base, candidates);
                 // The call may end before its next step.
@@ -106,7 +108,7 @@ impl Forming {
         has_updates: bool,
     ) -> QuorumReport {
         self.update_locks(cx);
-        let (locks, me) = (&*cx.locks, cx.view.roster.my_id());
+        let (locks, me) = (&*cx.locks, cx.view.member_table.my_id());
         let voters: Vec<MemberId> = locks.state().into_iter().flat_map(|s| s.voters).map(|v| v.id).collect();
         let known = voters.iter().copied().chain(locks.possibly_running().filter(|id| !voters.contains(id)));
         let lost = known.filter(|id| *id != me && !peers.contains(id));
@@ -132,8 +134,8 @@ impl Forming {
 
     /// Stops waiting for missing storage directories and seeds, after [`Action::GiveUp`].
     pub fn give_up_missing(&mut self, cx: &mut Context<'_>) {
-        self.give_up_updates(cx.now.mono, cx.view.roster);
-        self.cold_start.give_up_all(cx.now.mono, cx.view.roster);
+        self.give_up_updates(cx.now.mono, cx.view.member_table);
+        self.cold_start.give_up_all(cx.now.mono, cx.view.member_table);
         self.founding.has_found_cluster = true;
         self.objections.record_cluster();
         self.resume_calls(cx);

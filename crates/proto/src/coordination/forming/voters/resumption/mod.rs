@@ -11,7 +11,7 @@ use hearsay_locks::Resumption;
 use hearsay_locks::types::{Time, VotedTerms};
 
 use crate::shared::member::MemberId;
-use crate::shared::roster::Roster;
+use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{Directories, LAST_VOTERS_MAX, LastVoter};
 use crate::time::Mono;
 pub(super) use steps::{report_bootstrap_mode, uses_directories};
@@ -53,16 +53,16 @@ struct Entry {
 }
 
 impl Entry {
-    fn live_holder(&self, roster: &Roster) -> Option<MemberId> {
-        self.holder.filter(|id| roster.is_live(*id))
+    fn live_holder(&self, member_table: &MemberTable) -> Option<MemberId> {
+        self.holder.filter(|id| member_table.is_live(*id))
     }
 
     fn is_awaited(&self) -> bool {
         !self.is_given_up && !self.is_waived
     }
 
-    fn is_missing(&self, roster: &Roster) -> bool {
-        self.is_awaited() && self.live_holder(roster).is_none()
+    fn is_missing(&self, member_table: &MemberTable) -> bool {
+        self.is_awaited() && self.live_holder(member_table).is_none()
     }
 }
 
@@ -109,9 +109,9 @@ impl LastVoters {
     }
 
     /// Records that the live member `holder` has the directory of `id`, unless another live member does.
-    fn add_holder(&mut self, id: MemberId, holder: MemberId, roster: &Roster) {
+    fn add_holder(&mut self, id: MemberId, holder: MemberId, member_table: &MemberTable) {
         let Some(entry) = self.voters.get_mut(&id) else { return };
-        if entry.live_holder(roster).is_none() && roster.is_live(holder) {
+        if entry.live_holder(member_table).is_none() && member_table.is_live(holder) {
             (entry.holder, entry.confirmed_for) = (Some(holder), 0);
             self.record_news();
         }
@@ -135,15 +135,15 @@ impl LastVoters {
         self.voters.values().any(|entry| entry.is_waived)
     }
 
-    fn merge(&mut self, from: MemberId, report: &Directories, roster: &Roster) {
+    fn merge(&mut self, from: MemberId, report: &Directories, member_table: &MemberTable) {
         self.add_decided(report.base);
         for voter in &report.voters {
             self.add_voter(voter.id, voter.needed_until);
             if voter.is_given_up {
                 self.give_up(voter.id);
             }
-            if let Some(holder) = voter.holder.filter(|id| *id != roster.my_id()) {
-                self.add_holder(voter.id, holder, roster);
+            if let Some(holder) = voter.holder.filter(|id| *id != member_table.my_id()) {
+                self.add_holder(voter.id, holder, member_table);
             }
             // Only the holder's own word counts as proof.
             if voter.holder == Some(from)
@@ -167,32 +167,32 @@ impl LastVoters {
         Directories { is_request, asked, base: self.base, voters: self.voters.iter().map(voter).collect() }
     }
 
-    fn missing(&self, roster: &Roster) -> Vec<MemberId> {
-        self.voters.iter().filter(|(_, entry)| entry.is_missing(roster)).map(|(id, _)| *id).collect()
+    fn missing(&self, member_table: &MemberTable) -> Vec<MemberId> {
+        self.voters.iter().filter(|(_, entry)| entry.is_missing(member_table)).map(|(id, _)| *id).collect()
     }
 
-    fn are_all_back(&self, roster: &Roster) -> bool {
+    fn are_all_back(&self, member_table: &MemberTable) -> bool {
         (1..LAST_VOTERS_MAX).contains(&self.voters.len())
-            && self.voters.values().all(|entry| !entry.is_missing(roster))
+            && self.voters.values().all(|entry| !entry.is_missing(member_table))
     }
 
     /// Whether a directory is missing, or has returned and will resume the group.
-    fn can_hide_group(&self, roster: &Roster) -> bool {
-        let has_storage = |id| roster.profile(id).is_some_and(|holder| holder.has_storage());
+    fn can_hide_group(&self, member_table: &MemberTable) -> bool {
+        let has_storage = |id| member_table.profile(id).is_some_and(|holder| holder.has_storage());
         let mut awaited = self.voters.values().filter(|entry| entry.is_awaited());
         let will_resume =
-            self.are_all_back(roster) && awaited.any(|entry| entry.holder.is_some_and(has_storage));
-        will_resume || self.voters.values().any(|entry| entry.is_missing(roster))
+            self.are_all_back(member_table) && awaited.any(|entry| entry.holder.is_some_and(has_storage));
+        will_resume || self.voters.values().any(|entry| entry.is_missing(member_table))
     }
 
     /// What the locks need to start the next group on this member. The group must begin in one of the directories,
     /// so that it is found if they all return again.
-    fn resumption(&self, has_storage: bool, roster: &Roster) -> Option<Resumption> {
-        let me = roster.my_id();
+    fn resumption(&self, has_storage: bool, member_table: &MemberTable) -> Option<Resumption> {
+        let me = member_table.my_id();
         let awaited = || self.voters.values().filter(|entry| entry.is_awaited());
         let holds_directory = has_storage && awaited().any(|entry| entry.holder == Some(me));
         let awaits_none = awaited().next().is_none();
-        if !self.are_all_back(roster) || !holds_directory && !awaits_none {
+        if !self.are_all_back(member_table) || !holds_directory && !awaits_none {
             return None;
         }
         let holders = awaited().filter_map(|entry| Some((entry.holder?, entry.confirmed_for)));

@@ -33,8 +33,8 @@ fn needs_directories(view: &View<'_>, locks: &Locks) -> bool {
 
 /// Tells the locks whether the peer `id` has manual bootstrap, and a storage directory.
 pub(in crate::coordination::forming) fn report_bootstrap_mode(cx: &mut Context<'_>, id: MemberId) {
-    let roster = cx.view.roster;
-    let Some(peer) = roster.profile(id).filter(|_| id != roster.my_id()) else { return };
+    let member_table = cx.view.member_table;
+    let Some(peer) = member_table.profile(id).filter(|_| id != member_table.my_id()) else { return };
     if peer.revision & BOOTSTRAPS_MANUALLY != 0 {
         cx.locks.record_manual_peer(id);
     }
@@ -60,11 +60,11 @@ impl Forming {
         for terms in saved_terms.chain(&own).chain(self.saved_term.newest()) {
             self.last_voters.add_terms(terms);
         }
-        let me = cx.view.roster.my_id();
+        let me = cx.view.member_table.my_id();
         // Early releases saved a vote without its terms, so it may hide a later one.
         let complete = saved.iter().filter(|instance| instance.terms.is_some() || instance.vote.group == 0);
         for id in complete.map(|instance| instance.vote.id).chain([me]) {
-            self.last_voters.add_holder(id, me, cx.view.roster);
+            self.last_voters.add_holder(id, me, cx.view.member_table);
         }
         let waived =
             Vec::from_iter(self.last_voters.voters.keys().copied().filter(|id| self.may_waive(cx, *id)));
@@ -77,14 +77,14 @@ impl Forming {
         let is_replaced = |record: ProcessRecord| self.exits.has_live_member_at(record.address);
         cx.locks.is_diskless(id)
             && !cx.locks.is_bootstrap_manual()
-            && !cx.view.roster.is_live(id)
+            && !cx.view.member_table.is_live(id)
             && (self.saved_term.has_exited(&cx.view, cx.locks, id)
                 || self.record_of(id).is_some_and(is_replaced))
     }
 
     /// Checks the ports of the missing voters on this machine. Only another member may know which had no directory.
     fn check_ports_of_missing(&self, cx: &mut Context<'_>) {
-        let missing = self.last_voters.missing(cx.view.roster);
+        let missing = self.last_voters.missing(cx.view.member_table);
         for at in missing.into_iter().filter_map(|id| Some(self.record_of(id)?.address)) {
             if !at.ip().is_unspecified() && trusts_refusal(&cx.view, at) {
                 let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
@@ -101,12 +101,12 @@ impl Forming {
 
     /// The last voters whose directories locks wait for.
     pub fn missing_directories(&self, view: &View<'_>, locks: &Locks) -> Vec<MemberId> {
-        if needs_directories(view, locks) { self.last_voters.missing(view.roster) } else { Vec::new() }
+        if needs_directories(view, locks) { self.last_voters.missing(view.member_table) } else { Vec::new() }
     }
 
     /// Whether locks resume without an operator as soon as the members agree.
     pub fn are_directories_back(&self, view: &View<'_>, locks: &Locks) -> bool {
-        needs_directories(view, locks) && self.last_voters.are_all_back(view.roster)
+        needs_directories(view, locks) && self.last_voters.are_all_back(view.member_table)
     }
 
     /// Whether any other bootstrap could create a group beside that of the last voters, or beside the one that their
@@ -115,7 +115,7 @@ impl Forming {
         needs_directories(view, locks)
             && !view.config.locks.experiment_disables(LockRule::MustResume)
             && !view.config.locks.experiment_disables(LockRule::SavedVoters)
-            && self.last_voters.can_hide_group(view.roster)
+            && self.last_voters.can_hide_group(view.member_table)
     }
 
     /// Whether no member has arrived and no directory has returned for about two seconds.
@@ -133,12 +133,12 @@ impl Forming {
             return None;
         }
         self.refresh_last_voters(cx);
-        self.last_voters.resumption(cx.locks.has_storage(), cx.view.roster)
+        self.last_voters.resumption(cx.locks.has_storage(), cx.view.member_table)
     }
 
     /// Records that an operator has given up the process `id`, unless this member still reaches it.
     pub(in crate::coordination::forming) fn give_up_last_voter(&mut self, cx: &Context<'_>, id: MemberId) {
-        if uses_directories(&cx.view, cx.locks) && !cx.view.roster.is_live(id) {
+        if uses_directories(&cx.view, cx.locks) && !cx.view.member_table.is_live(id) {
             self.refresh_last_voters(cx);
             self.last_voters.give_up(id);
             self.saved_term.record_exits(&[id]);
@@ -167,9 +167,9 @@ impl Forming {
         }
         self.update_locks(cx);
         self.check_ports_of_missing(cx);
-        let mut unnamed = self.last_voters.missing(cx.view.roster);
+        let mut unnamed = self.last_voters.missing(cx.view.member_table);
         unnamed.retain(|id| self.record_of(*id).is_none());
-        for to in cx.view.roster.pick_live(cx.rng, POLL_FANOUT) {
+        for to in cx.view.member_table.pick_live(cx.rng, POLL_FANOUT) {
             self.report_directories(cx, to, Report::Poll);
             cx.actions
                 .extend(unnamed.iter().map(|&id| Action::Send { to, message: Message::VoterPoll { id } }));
@@ -203,7 +203,7 @@ impl Forming {
         if !uses_directories(&cx.view, cx.locks) || !cx.locks.lacks_group_at(cx.at()) {
             return;
         }
-        self.last_voters.merge(from, report, cx.view.roster);
+        self.last_voters.merge(from, report, cx.view.member_table);
         let given_up = report.voters.iter().filter(|voter| voter.is_given_up);
         self.saved_term.record_exits(&Vec::from_iter(given_up.map(|voter| voter.id)));
         self.update_locks(cx);
@@ -214,8 +214,8 @@ impl Forming {
 
     /// Only in experiments that disable a rule: lets a majority, addresses or closed ports stand in for directories.
     fn try_weak_evidence(&mut self, cx: &mut Context<'_>) {
-        let (config, me) = (&cx.view.config.locks, cx.view.roster.me().address());
-        let missing = self.last_voters.missing(cx.view.roster);
+        let (config, me) = (&cx.view.config.locks, cx.view.member_table.me().address());
+        let missing = self.last_voters.missing(cx.view.member_table);
         let are_most_back = missing.len() * 2 < self.last_voters.voters.len();
         for id in missing {
             if are_most_back && config.experiment_disables(LockRule::EveryDirectory) {

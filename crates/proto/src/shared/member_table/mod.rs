@@ -29,7 +29,7 @@ pub fn ring_position(id: MemberId) -> u32 {
     id.0 as u32
 }
 
-/// Maximum ring positions that [`Roster::next_on_ring`] scans for a member that is not suspect.
+/// Maximum ring positions that [`MemberTable::next_on_ring`] scans for a member that is not suspect.
 const RING_SCAN_MAX: usize = 64;
 
 /// How much later `locks.presumeDeadAfterMs` starts for a peer that died while this member was isolated (`D14`). If
@@ -48,7 +48,7 @@ pub struct MemberHashes {
 
 /// All members that this member knows, including itself.
 #[cfg_attr(feature = "explore", derive(Clone))]
-pub struct Roster {
+pub struct MemberTable {
     hasher: RecordHasher,
     hash_seed: u64,
     me: MemberId,
@@ -71,7 +71,7 @@ pub struct Roster {
     died_locally: BTreeSet<MemberId>,
     /// Number of dead members in `gone`.
     dead: usize,
-    /// Members that were evicted because the table was full. Kept until [`Roster::handle_timeout`] returns
+    /// Members that were evicted because the table was full. Kept until [`MemberTable::handle_timeout`] returns
     /// them.
     evicted: Vec<Member>,
     /// The former IDs of restarted members, each with the slot of the new instance that has the same name.
@@ -101,16 +101,16 @@ fn mix_bytes(key: u64, bytes: &[u8]) -> u64 {
     })
 }
 
-impl Roster {
-    /// Creates a roster that contains only `me`. `hash_seed` randomizes its hash tables.
+impl MemberTable {
+    /// Creates a member table that contains only `me`. `hash_seed` randomizes its hash tables.
     pub fn new(
         hasher: RecordHasher,
         me: Member,
         hash_seed: u64,
         members_max: usize,
         forget_after: Duration,
-    ) -> Roster {
-        let mut roster = Roster {
+    ) -> MemberTable {
+        let mut member_table = MemberTable {
             hasher,
             hash_seed,
             me: me.id(),
@@ -134,8 +134,8 @@ impl Roster {
             members_max,
             forget_after,
         };
-        roster.insert(Mono(0), me);
-        roster
+        member_table.insert(Mono(0), me);
+        member_table
     }
 
     /// The hasher for this cluster's records.
@@ -263,12 +263,12 @@ impl Roster {
         self.live_hashes().map(|hashes| hashes.id)
     }
 
-    /// Hashes of the live members, in the same order as [`Roster::live_ids`].
+    /// Hashes of the live members, in the same order as [`MemberTable::live_ids`].
     pub fn live_hashes(&self) -> impl Iterator<Item = MemberHashes> + '_ {
         self.ring.iter().map(|&(_, s)| self.hashes[s as usize])
     }
 
-    /// Profiles of the live members, in the same order as [`Roster::live_ids`].
+    /// Profiles of the live members, in the same order as [`MemberTable::live_ids`].
     pub fn live_profiles(&self) -> impl Iterator<Item = &Profile> + '_ {
         self.ring.iter().map(|&(_, s)| &*self.slots[s as usize].profile).inspect(rows_read::count)
     }
@@ -307,7 +307,7 @@ impl Roster {
     }
 
     /// This member and all live members, plus the dead ones if `with_dead` is set, in the order of
-    /// [`Roster::iter`].
+    /// [`MemberTable::iter`].
     pub fn not_left(&self, with_dead: bool) -> Vec<Member> {
         let dead = self.dead_ids().take(if with_dead { self.dead } else { 0 });
         let others = dead.chain([self.me]).filter_map(|id| self.find_slot(id));
@@ -382,7 +382,7 @@ impl Roster {
         self.pick(rng, count, |_| true)
     }
 
-    /// Like [`Roster::pick_live`], but includes at most one suspect if there are enough alive peers. This
+    /// Like [`MemberTable::pick_live`], but includes at most one suspect if there are enough alive peers. This
     /// keeps gossip spreading after a mass failure.
     pub fn pick_gossip_targets(&self, rng: &mut Rng, count: usize) -> Vec<MemberId> {
         let picked = self.pick_live(rng, count);
@@ -461,7 +461,7 @@ impl Roster {
         }
     }
 
-    /// The member whose record has this rumor ID. Requires an earlier call to [`Roster::index_rumors`].
+    /// The member whose record has this rumor ID. Requires an earlier call to [`MemberTable::index_rumors`].
     pub fn find_rumor(&self, id: RumorId) -> Option<Member> {
         self.by_rumor.as_ref().and_then(|index| index.get(&id)).map(|&slot| self.member(slot))
     }
@@ -537,7 +537,7 @@ impl Roster {
         self.index_rumor(slot);
     }
 
-    /// When [`Roster::handle_timeout`] next has an expired or evicted member to return.
+    /// When [`MemberTable::handle_timeout`] next has an expired or evicted member to return.
     pub fn deadline(&self) -> Mono {
         if !self.evicted.is_empty() {
             return Mono(0);

@@ -20,17 +20,18 @@ fn member(name: &str, generation: u64, id: u64, incarnation: u64, liveness: Live
     Member { profile: profile(name, generation, id, 0), incarnation: Incarnation(incarnation), liveness }
 }
 
-fn roster() -> Roster {
+fn member_table() -> MemberTable {
     let me = member("me", 1, 1, 0, Liveness::Alive);
-    Roster::new(RecordHasher::new("test"), me, 7, 64, Duration::from_secs(100))
+    MemberTable::new(RecordHasher::new("test"), me, 7, 64, Duration::from_secs(100))
 }
 
 /// Builds the full Merkle tree of the members, as anti-entropy does.
-fn tree(roster: &Roster) -> MerkleTree {
+fn tree(member_table: &MemberTable) -> MerkleTree {
     let mut tree = MerkleTree::new();
-    for &(_, slot) in &roster.ring {
-        let key_hash = roster.hasher.key_hash(roster.slots[slot as usize].profile.name.as_bytes());
-        tree.add(RecordHasher::bucket(key_hash), roster.merkle_element(slot));
+    for &(_, slot) in &member_table.ring {
+        let key_hash =
+            member_table.hasher.key_hash(member_table.slots[slot as usize].profile.name.as_bytes());
+        tree.add(RecordHasher::bucket(key_hash), member_table.merkle_element(slot));
     }
     tree
 }
@@ -39,7 +40,7 @@ const NOW: Now = Now { mono: Mono(1_000), wall: Wall(1_000_000_000) };
 
 #[test]
 fn a_higher_generation_replaces_the_slot_and_retires_the_old_id() {
-    let mut r = roster();
+    let mut r = member_table();
     assert_eq!(r.merge(NOW, &member("a", 5, 50, 3, Liveness::Alive)), Merged::New);
     let replaced = Merged::Replaced { old: MemberId(50), was: Liveness::Alive };
     assert_eq!(r.merge(NOW, &member("a", 6, 40, 0, Liveness::Alive)), replaced);
@@ -56,7 +57,7 @@ fn a_higher_generation_replaces_the_slot_and_retires_the_old_id() {
 
 #[test]
 fn merge_live_orders_by_incarnation_then_liveness_and_ignores_dead() {
-    let mut r = roster();
+    let mut r = member_table();
     r.merge(NOW, &member("a", 5, 50, 3, Liveness::Alive));
     let id = MemberId(50);
     assert_eq!(r.merge_status(NOW.mono, id, Incarnation(3), Liveness::Dead), Ok(None));
@@ -74,7 +75,7 @@ fn merge_live_orders_by_incarnation_then_liveness_and_ignores_dead() {
 
 #[test]
 fn root_covers_only_live_members_and_ignores_merge_order() {
-    let (mut a, mut b) = (roster(), roster());
+    let (mut a, mut b) = (member_table(), member_table());
     let members: Vec<Member> =
         (0..20).map(|i| member(&format!("m{i}"), 5, 100 + i, i, Liveness::Alive)).collect();
     members.iter().for_each(|m| assert_eq!(a.merge(NOW, m), Merged::New));
@@ -93,7 +94,7 @@ fn root_covers_only_live_members_and_ignores_merge_order() {
 
 #[test]
 fn merge_rejects_far_future_generations_incarnation_jumps_and_bad_ids() {
-    let mut r = roster();
+    let mut r = member_table();
     let day = NOW.wall.0 + 86_400_000;
     assert_eq!(
         r.merge(NOW, &member("a", day + 1, 50, 0, Liveness::Alive)),
@@ -110,7 +111,7 @@ fn merge_rejects_far_future_generations_incarnation_jumps_and_bad_ids() {
 
 #[test]
 fn full_table_evicts_a_dead_member_or_rejects_the_new_one() {
-    let mut r = roster();
+    let mut r = member_table();
     for i in 0..63 {
         assert_eq!(r.merge(NOW, &member(&format!("m{i}"), 5, 100 + i, 0, Liveness::Alive)), Merged::New);
     }
@@ -126,7 +127,7 @@ fn full_table_evicts_a_dead_member_or_rejects_the_new_one() {
 
 #[test]
 fn newer_instance_with_own_name_is_reported_but_not_merged() {
-    let mut r = roster();
+    let mut r = member_table();
     assert_eq!(r.merge(NOW, &member("me", 9, 77, 0, Liveness::Alive)), Merged::MyName);
     assert_eq!(r.my_id(), MemberId(1));
     r.replace_own_instance(NOW.mono, Generation(10), MemberId(88));
@@ -137,7 +138,7 @@ fn newer_instance_with_own_name_is_reported_but_not_merged() {
 
 #[test]
 fn picks_are_distinct_live_peers() {
-    let mut r = roster();
+    let mut r = member_table();
     for i in 0..40 {
         r.merge(NOW, &member(&format!("m{i}"), 5, 100 + i, 0, Liveness::Alive));
     }
@@ -159,7 +160,7 @@ fn picks_are_distinct_live_peers() {
 
 #[test]
 fn find_rumor_matches_only_the_latest_revision() {
-    let mut r = roster();
+    let mut r = member_table();
     r.merge(NOW, &member("a", 5, 50, 0, Liveness::Alive));
     r.index_rumors();
     let first = r.hasher().member_rumor(&profile("a", 5, 50, 0));

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::Roster;
+use super::MemberTable;
 use super::merged::{GENERATION_AHEAD_MAX, Merged, Refusal};
 use super::shared::intern_profile;
 use crate::shared::member::{
@@ -17,7 +17,7 @@ use crate::time::{Mono, Now, Wall};
 /// evicted, which is effectively a random one.
 const RETIRED_IDS_MAX: usize = 4_096;
 
-impl Roster {
+impl MemberTable {
     /// Merges a member record from a peer into the table. A peer's dead status is never adopted: a new member
     /// is added as alive, and a known member keeps its liveness.
     pub fn merge(&mut self, now: Now, record: &Member) -> Merged {
