@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use hearsay_proto::entry::{Entry, Version};
-use hearsay_proto::member::{Accuser, Claim, Incarnation, Liveness, MemberId};
+use hearsay_proto::member::{Accuser, Incarnation, Liveness, MemberId, Statement};
 use hearsay_proto::record::RumorId;
 use hearsay_proto::time::Stamp;
 use hearsay_proto::wire::{
@@ -36,7 +36,7 @@ fn busy() -> Vec<Message> {
         .collect();
     let ids = (0..30).map(|n| RumorId { bucket: n, tag: 77 }).collect();
     messages.push(Message::IHave { repair: false, large: false, ids });
-    messages.push(Message::Claims(vec![Claim {
+    messages.push(Message::Claims(vec![Statement {
         id: MemberId(5),
         incarnation: Incarnation(3),
         liveness: Liveness::Suspect,

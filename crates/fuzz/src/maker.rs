@@ -8,7 +8,7 @@ use hearsay_locks::{Body, Holders, LockMessage};
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::history::{Birth, Births};
 use hearsay_proto::member::{
-    Accuser, Claim, Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags,
+    Accuser, Generation, Incarnation, Liveness, Member, MemberId, Profile, Statement, Tags,
 };
 use hearsay_proto::record::{Record, RumorId, Tree};
 use hearsay_proto::rng::Rng;
@@ -102,8 +102,8 @@ made! {
     Page: |maker| {
         let tree = maker.any();
         let records = (0..maker.rng.below(6)).map(|_| maker.record(tree)).collect();
-        let claims = if tree == Tree::Members { maker.any() } else { Vec::new() };
-        Page { tree, from: maker.any(), next: maker.any(), last: maker.any(), records, claims }
+        let statements = if tree == Tree::Members { maker.any() } else { Vec::new() };
+        Page { tree, from: maker.any(), next: maker.any(), last: maker.any(), records, statements }
     };
     ListRange: |maker| {
         let mut tags: Vec<ListTag> = maker.any();
@@ -158,7 +158,7 @@ made_of! {
     WriteRow { position, left_ms, member, required }
     WriteList { log, after, until, rows }
     Accuser { id, phi64 }
-    Claim { id, incarnation, liveness, accusers }
+    Statement { id, incarnation, liveness, accusers }
     Profile { name, generation, id, revision, address, tags }
     Member { profile, incarnation, liveness }
     AckFlags { to_beat, watched, members, entries }

@@ -205,7 +205,7 @@ pub enum LockRule {
     Poll,
     /// A voter that a member knows only from a peer or a disk counts as exited only on evidence (`L30`, `L31`).
     UnknownVoters,
-    /// A gossiped record that claims a member's address is no evidence of that member's exit (`L14`).
+    /// A gossiped record that names a member's address is no evidence of that member's exit (`L14`).
     FirstHand,
     /// A member's leases do not expire early just because another instance responds at its address (`L14`).
     AddressWait,

@@ -56,9 +56,9 @@ errors! {
     Tags = "tags",
     /// An entry has no key, or is a tombstone with a value.
     Entry = "entry",
-    /// A claim has too many or too few accusers for its state, or the same one twice.
-    Claim = "claim",
-    /// A member record has the status dead, which only a claim may have.
+    /// A liveness statement has too many or too few accusers for its state, or the same one twice.
+    Statement = "claim",
+    /// A member record has the status dead, which only a liveness statement may have.
     Liveness = "liveness",
     /// A position in a Merkle tree, a range of buckets or a bitmap of children is invalid.
     Position = "position",

@@ -120,8 +120,8 @@ impl Coordinator {
         }
     }
 
-    /// Applies one request from a member's full list of requests (SYNC). If the member claims a lock that
-    /// this coordinator did not grant, the claim is accepted only during the recovery after a failover.
+    /// Applies one request from a member's full list of requests (SYNC). If the member lists a lock that
+    /// this coordinator did not grant, the entry is accepted only during the recovery after a failover.
     fn sync_request(&mut self, context: &mut Context<'_>, from: MemberId, live: SyncEntry) {
         let SyncEntry { request, key, token } = live;
         let holder = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut());

@@ -194,10 +194,10 @@ impl Messenger {
         }
     }
 
-    /// The position that a log must reach before this chunk can be delivered. The peer's claim that it filtered
+    /// The position that a log must reach before this chunk can be delivered. The peer's report that it filtered
     /// out the messages in between counts only if it knows all of this member's subscriptions.
     fn trusted_base(&self, from: MemberId, head: &ChunkHead) -> u64 {
-        if self.knows_all_topics(from) { claimed_base(head) } else { head.name.first }
+        if self.knows_all_topics(from) { reported_base(head) } else { head.name.first }
     }
 
     /// Handles the chunk that follows a frame.
@@ -266,7 +266,7 @@ impl Messenger {
         // The messages are no longer borrowed, so an owned buffer need not be copied.
         let chunk = retained.unwrap_or_else(|| chunk(sealed.into_owned(), topics));
         if next.is_none() {
-            if from != name.sender || !self.hold(now, from, claimed_base(&announced.head)..name.end()) {
+            if from != name.sender || !self.hold(now, from, reported_base(&announced.head)..name.end()) {
                 self.remote.record_gap(now, name.sender, from, 0, Duration::ZERO);
             }
             return self.buffer_out_of_order(base, chunk, to);
@@ -428,9 +428,9 @@ impl Messenger {
     }
 }
 
-/// The number from which a peer claims to have filtered out the messages before a chunk. A replay says nothing
+/// The number from which a peer says that it has filtered out the messages before a chunk. A replay says nothing
 /// about the preceding messages.
-fn claimed_base(head: &ChunkHead) -> u64 {
+fn reported_base(head: &ChunkHead) -> u64 {
     if head.again.is_some() { head.name.first } else { head.base.min(head.name.first) }
 }
 

@@ -3,7 +3,7 @@
 use super::Gossip;
 use crate::health::Lost;
 use crate::shared::budget::Class;
-use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::member::{Liveness, MemberId, Statement};
 use crate::shared::saved_rows::SavedPeer;
 use crate::shared::wire::Message;
 use crate::time::Now;
@@ -47,15 +47,17 @@ impl Gossip {
         let Some(seed) = self.unreturned_seeds().into_iter().find(|seed| &*seed.name == name).cloned() else {
             return false;
         };
-        self.handle_unlisted_claim(now, &Claim::plain(seed.id, seed.incarnation, Liveness::Left));
+        self.handle_unlisted_statement(now, &Statement::plain(seed.id, seed.incarnation, Liveness::Left));
         self.persistence.record_left(now.mono, seed);
         true
     }
 
-    /// Applies a claim about a process that the member table lacks. It matters only if a saved peer has left.
-    pub(super) fn handle_unlisted_claim(&mut self, now: Now, claim: &Claim) {
-        if claim.liveness == Liveness::Left && self.health.missing.record_left(claim.id, claim.incarnation) {
-            self.rumors.put_claim(now, claim.clone(), &mut self.rng);
+    /// Applies a statement about a process that the member table lacks. It matters only if a saved peer has left.
+    pub(super) fn handle_unlisted_statement(&mut self, now: Now, statement: &Statement) {
+        if statement.liveness == Liveness::Left
+            && self.health.missing.record_left(statement.id, statement.incarnation)
+        {
+            self.rumors.put_statement(now, statement.clone(), &mut self.rng);
         }
     }
 

@@ -90,21 +90,21 @@ impl Gossip {
     }
 
     /// Handles the address discovery messages (REACH) in a datagram. Call it before dispatching the other
-    /// messages, so that a response to a join request carries this member's updated address. `claimed` is the
+    /// messages, so that a response to a join request carries this member's updated address. `advertised` is the
     /// address that the sender advertises in its join request.
     pub(super) fn handle_reach(
         &mut self,
         now: Now,
         from: SocketAddr,
         sender: MemberId,
-        claimed: Option<SocketAddr>,
+        advertised: Option<SocketAddr>,
         messages: &[Message],
     ) {
         let is_unknown = self.member_table.liveness(sender).is_none();
-        if let Some(claimed) = claimed.filter(|_| self.is_alone()) {
+        if let Some(advertised) = advertised.filter(|_| self.is_alone()) {
             // A lone member asks the joining member at which address it is reachable. The answer arrives with
             // the next HELLO, in time to be used in the WELCOME.
-            self.query_address(now, claimed);
+            self.query_address(now, advertised);
         }
         for message in messages {
             let &Message::Reach { asks, nonce, to } = message else { continue };
@@ -113,12 +113,14 @@ impl Gossip {
                 let choice = self.own_address.handle_answer(now.mono, nonce, to, me, alone);
                 self.apply_address_choice(now, choice);
             } else if !is_unknown || self.own_address.may_answer_unknown_sender(now.mono) {
-                let recorded = claimed.or_else(|| Some(self.member_table.profile(sender)?.address));
+                let recorded = advertised.or_else(|| Some(self.member_table.profile(sender)?.address));
                 // Respond to the advertised address first, so that the peer keeps it if both addresses work.
                 for to in recorded.into_iter().filter(|&r| r != from).chain([from]) {
                     self.post_to(to, Message::Reach { asks: false, nonce, to }, Class::Detector);
                 }
-                if is_unknown && claimed.is_some_and(|claimed| self.response_address(claimed, from) != from) {
+                if is_unknown
+                    && advertised.is_some_and(|advertised| self.response_address(advertised, from) != from)
+                {
                     self.send_challenge(now, from, sender);
                 }
             }

@@ -16,7 +16,7 @@ pub(super) struct DatagramSummary {
     /// Whether the datagram has an address discovery query or response (`J7`).
     pub has_reach: bool,
     pub has_diff: bool,
-    /// Whether the datagram belongs to an anti-entropy session. If so, outdated liveness claims in it are
+    /// Whether the datagram belongs to an anti-entropy session. If so, outdated liveness statements in it are
     /// answered with a correction (`S6`).
     pub is_in_session: bool,
     /// Whether the datagram counts as anti-entropy traffic in the metrics.

@@ -70,8 +70,8 @@ impl Gossip {
     pub(super) fn handle_pull(&mut self, now: Now, from: MemberId, tree: Tree, cursor: u64) {
         let allowance = self.budget.available(now.mono, Class::Members);
         let detector = &self.detector;
-        let claim_of = |id| detector.claim_of(id);
-        let pages = self.join.serve_pull(now, tree, cursor, allowance, &self.member_table, &claim_of);
+        let statement_of = |id| detector.statement_of(id);
+        let pages = self.join.serve_pull(now, tree, cursor, allowance, &self.member_table, &statement_of);
         for page in pages {
             self.post(from, page, Class::Members);
         }
@@ -113,8 +113,8 @@ impl Gossip {
         {
             self.store.coverage.merge(now.wall.second(), &rows);
         }
-        for claim in &page.claims {
-            self.handle_claim(now, from, claim);
+        for statement in &page.statements {
+            self.handle_statement(now, from, statement);
         }
     }
 }

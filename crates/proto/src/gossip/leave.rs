@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Gossip;
 use crate::shared::budget::Class;
-use crate::shared::member::{Claim, Incarnation, Liveness, MemberId};
+use crate::shared::member::{Incarnation, Liveness, MemberId, Statement};
 use crate::shared::output::{CallError, Event};
 use crate::shared::record::Record;
 use crate::shared::wire::Message;
@@ -19,10 +19,10 @@ const MISSED_DEPARTURES_MARGIN: Duration = Duration::from_secs(1);
 /// Maximum departures in one report to a leaving member.
 const REPORTED_DEPARTURES_MAX: usize = 16;
 
-/// Asks whether the member `id` has left. The question is the weakest possible claim, so it changes no member
+/// Asks whether the member `id` has left. The question is the weakest possible statement, so it changes no member
 /// table.
-fn departure_question(id: MemberId) -> Claim {
-    Claim::plain(id, Incarnation(0), Liveness::Alive)
+fn departure_question(id: MemberId) -> Statement {
+    Statement::plain(id, Incarnation(0), Liveness::Alive)
 }
 
 /// The phase of a graceful leave.
@@ -107,11 +107,11 @@ impl Gossip {
         if self.member_table.live_count() == 0 {
             return self.end_leave(now);
         }
-        let claim = self.own_liveness_claim();
+        let statement = self.own_liveness_statement();
         if let Some(to) = self.loopback.rejected_by {
-            self.post_claim(to, claim.clone());
+            self.post_statement(to, statement.clone());
         }
-        self.rumors.put_claim(now, claim, &mut self.rng);
+        self.rumors.put_statement(now, statement, &mut self.rng);
         // Announce the leave through the relay tree too, which reaches all members within milliseconds. The
         // gossip above covers members that the tree misses.
         let me = self.member_table.me();
@@ -132,13 +132,14 @@ impl Gossip {
             return;
         };
         let missed = self.member_table.gone().take_while(|(_, at)| *at + MISSED_DEPARTURES_MARGIN >= left_at);
-        let claims = missed.filter_map(|(id, _)| self.accusation_of(id));
-        let claims: Vec<_> =
-            claims.filter(|claim| claim.id != to && claim.liveness == Liveness::Left).collect();
+        let statements = missed.filter_map(|(id, _)| self.accusation_of(id));
+        let statements: Vec<_> = statements
+            .filter(|statement| statement.id != to && statement.liveness == Liveness::Left)
+            .collect();
         // A random choice lets several peers cover a long list.
-        let chosen = self.rng.distinct(REPORTED_DEPARTURES_MAX, claims.len());
-        for claim in chosen.into_iter().filter_map(|index| claims.get(index)) {
-            self.post_claim(to, claim.clone());
+        let chosen = self.rng.distinct(REPORTED_DEPARTURES_MAX, statements.len());
+        for statement in chosen.into_iter().filter_map(|index| statements.get(index)) {
+            self.post_statement(to, statement.clone());
         }
     }
 
@@ -157,20 +158,20 @@ impl Gossip {
         }
     }
 
-    /// If `claim` asks about a member that has left, tells the sender so. If a newer process has taken the name and
+    /// If `statement` asks about a member that has left, tells the sender so. If a newer process has taken the name and
     /// then left, the sender gets the record of that process.
-    pub(super) fn answer_departure_question(&mut self, from: MemberId, claim: &Claim) {
-        if *claim != departure_question(claim.id) {
+    pub(super) fn answer_departure_question(&mut self, from: MemberId, statement: &Statement) {
+        if *statement != departure_question(statement.id) {
             return;
         }
-        let left_at = match self.member_table.status(claim.id) {
+        let left_at = match self.member_table.status(statement.id) {
             Some((incarnation, Liveness::Left)) => Some(incarnation),
             Some(_) => None,
-            None => self.health.missing.left_at(claim.id),
+            None => self.health.missing.left_at(statement.id),
         };
         if let Some(incarnation) = left_at {
-            self.post_claim(from, Claim::plain(claim.id, incarnation, Liveness::Left));
-        } else if let Some(successor) = self.member_table.successor(claim.id)
+            self.post_statement(from, Statement::plain(statement.id, incarnation, Liveness::Left));
+        } else if let Some(successor) = self.member_table.successor(statement.id)
             && successor.liveness == Liveness::Left
         {
             self.post(from, Message::member(0, successor), Class::Members);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Gossip;
 use crate::shared::budget::Class;
-use crate::shared::member::{Accuser, Claim, Liveness, MemberId};
+use crate::shared::member::{Accuser, Liveness, MemberId, Statement};
 use crate::shared::output::{Output, SeedCheck};
 use crate::shared::wire::{self, HEADER_BYTES, Header, Message};
 use crate::time::Now;
@@ -46,8 +46,9 @@ impl Gossip {
     /// Whether another member has witnessed the exit of `id`; `None` if checking its ports is of no more use.
     pub fn suspect_has_witness(&self, now: Now, id: MemberId) -> Option<bool> {
         let me = self.member_table.my_id();
-        let is_late =
-            || !self.member_table.is_live(id) && self.detector.late_witness_claim(now.mono, id, me).is_some();
+        let is_late = || {
+            !self.member_table.is_live(id) && self.detector.late_witness_statement(now.mono, id, me).is_some()
+        };
         self.detector.has_other_witness(id, me).or_else(|| is_late().then_some(false))
     }
 
@@ -167,22 +168,22 @@ impl Gossip {
         }
         self.with_forming(now, |forming, cx| forming.handle_witness(cx, id, None));
         let me = self.member_table.my_id();
-        let claim = self.detector.late_witness_claim(now.mono, id, me);
-        claim.iter().for_each(|claim| self.count_witnesses(now, claim));
+        let statement = self.detector.late_witness_statement(now.mono, id, me);
+        statement.iter().for_each(|statement| self.count_witnesses(now, statement));
         if self.member_table.is_live(id) {
             self.log_process_exit(id);
             self.suspect_member(now, id, Accuser::witness(me));
-        } else if let Some(claim) = claim {
+        } else if let Some(statement) = statement {
             // A suspicion of a dead member is not gossiped, and only the locks need it.
             let voters = self.locks_term().map(|term| term.voters.clone()).unwrap_or_default();
             for to in voters.into_iter().filter(|to| ![me, id].contains(to)) {
-                self.post(to, Message::Claims(vec![claim.clone()]), Class::Detector);
+                self.post(to, Message::Claims(vec![statement.clone()]), Class::Detector);
             }
         }
     }
 
     /// Confirms the exit of a newcomer that is already dead, once enough witnesses have reported it (`D21`).
-    pub(super) fn count_witnesses(&mut self, now: Now, suspicion: &Claim) {
+    pub(super) fn count_witnesses(&mut self, now: Now, suspicion: &Statement) {
         if let Some(exit) = self.detector.record_witnesses(now.mono, suspicion)
             && self.member_table.status(exit.id) == Some((exit.incarnation, Liveness::Dead))
         {
@@ -192,18 +193,18 @@ impl Gossip {
 
     /// Handles a peer's report that a member is dead because other members saw its process exit. The member
     /// first becomes a suspect here, with those witnesses as its accusers.
-    pub(crate) fn handle_exit_reported(&mut self, now: Now, claim: &Claim) {
-        let suspect = Claim { liveness: Liveness::Suspect, ..claim.clone() };
+    pub(crate) fn handle_exit_reported(&mut self, now: Now, statement: &Statement) {
+        let suspect = Statement { liveness: Liveness::Suspect, ..statement.clone() };
         self.handle_suspicion(now, &suspect);
-        self.detector.handle_exit_reported(now, claim.id);
+        self.detector.handle_exit_reported(now, statement.id);
     }
 
     /// Handles a witnessed exit of a member that this member already considers dead. The locks need to know
     /// that its process has exited, and is not just unreachable.
-    pub(crate) fn handle_exit_confirmed(&mut self, now: Now, claim: &Claim) {
-        if self.detector.confirm_exit(claim.id) {
-            self.rumors.put_claim(now, claim.clone(), &mut self.rng);
-            self.update_locks_member(now, claim.id);
+    pub(crate) fn handle_exit_confirmed(&mut self, now: Now, statement: &Statement) {
+        if self.detector.confirm_exit(statement.id) {
+            self.rumors.put_statement(now, statement.clone(), &mut self.rng);
+            self.update_locks_member(now, statement.id);
         }
     }
 
@@ -214,8 +215,8 @@ impl Gossip {
         if !liveness.is_live() {
             return;
         }
-        let claim = Claim { id, incarnation, liveness: Liveness::Suspect, accusers: vec![accuser] };
-        self.handle_suspicion(now, &claim);
-        self.post(id, Message::Claims(vec![claim]), Class::Detector);
+        let statement = Statement { id, incarnation, liveness: Liveness::Suspect, accusers: vec![accuser] };
+        self.handle_suspicion(now, &statement);
+        self.post(id, Message::Claims(vec![statement]), Class::Detector);
     }
 }

@@ -42,7 +42,8 @@ impl Gossip {
     /// Logs that a member has become a suspect.
     pub(super) fn log_suspicion(&mut self, id: MemberId) {
         if self.health.logger.is_on() {
-            let accusers = self.detector.claim_of(id).map(|claim| claim.accusers).unwrap_or_default();
+            let accusers =
+                self.detector.statement_of(id).map(|statement| statement.accusers).unwrap_or_default();
             self.emit(Event::Logged(logging::suspicion(&self.member_table, id, &accusers)));
         }
     }

@@ -17,7 +17,6 @@ mod bulk;
 mod capabilities;
 mod capacity;
 mod catch_up;
-mod claims;
 mod clock;
 mod commands;
 mod contents;
@@ -55,6 +54,7 @@ mod retention;
 mod snapshot;
 mod spreading;
 mod staleness;
+mod statements;
 mod tap;
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use super::Gossip;
 use crate::shared::budget::{Class, DATAGRAM_OVERHEAD};
 use crate::shared::member::MemberId;
 use crate::shared::record::RumorId;
-use crate::shared::wire::{CLAIMS_MAX, HEADER_BYTES, HOP_COLD, Message};
+use crate::shared::wire::{HEADER_BYTES, HOP_COLD, Message, STATEMENTS_MAX};
 use crate::time::Now;
 
 /// The encoded size of an MTU probe without its padding bytes: a PING and an empty PADDING message.
@@ -51,10 +51,11 @@ impl Gossip {
             Message::Want { repair, large, ids } => of_ids(ids, &|ids| Message::Want { repair, large, ids }),
             Message::Poll(ids) => of_ids(ids, &Message::Poll),
             Message::Seen(ids) => of_ids(ids, &Message::Seen),
-            // A liveness claim takes up to 39 bytes, so `CLAIMS_MAX / 16` claims fit in any datagram.
-            Message::Claims(claims) if claims.len() > CLAIMS_MAX / 16 => {
-                claims.chunks(CLAIMS_MAX / 16).map(|claims| Message::Claims(claims.to_vec())).collect()
-            }
+            // A liveness statement takes up to 39 bytes, so `STATEMENTS_MAX / 16` statements fit in any datagram.
+            Message::Claims(statements) if statements.len() > STATEMENTS_MAX / 16 => statements
+                .chunks(STATEMENTS_MAX / 16)
+                .map(|statements| Message::Claims(statements.to_vec()))
+                .collect(),
             _ => Vec::new(),
         };
         if parts.is_empty() {

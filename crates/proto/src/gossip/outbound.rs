@@ -11,12 +11,12 @@ use hearsay_locks::Body;
 use super::{Gossip, handshakes};
 use crate::replication::relay::RelayContext;
 use crate::shared::budget::{Class, DATAGRAM_OVERHEAD};
-use crate::shared::member::{Claim, MemberId};
+use crate::shared::member::{MemberId, Statement};
 use crate::shared::output::{Output, StreamId};
 use crate::shared::record::{RumorId, Tree};
 use crate::shared::wire::{
-    self, CLAIMS_MAX, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_RELAYS,
-    HEADER_STALE, HEADER_UNREADY, Header, Message,
+    self, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_RELAYS,
+    HEADER_STALE, HEADER_UNREADY, Header, Message, STATEMENTS_MAX,
 };
 use crate::time::{Mono, Now};
 
@@ -219,9 +219,9 @@ impl Gossip {
         self.pack_datagram_for(now, address);
     }
 
-    /// Queues a liveness claim for one member (`D7`, `D13`). The bandwidth limit never delays it.
-    pub(crate) fn post_claim(&mut self, to: MemberId, claim: Claim) {
-        self.post(to, Message::Claims(vec![claim]), Class::Detector);
+    /// Queues a liveness statement for one member (`D7`, `D13`). The bandwidth limit never delays it.
+    pub(crate) fn post_statement(&mut self, to: MemberId, statement: Statement) {
+        self.post(to, Message::Claims(vec![statement]), Class::Detector);
     }
 
     /// Builds the next datagrams from the send queue, the relay tree or the rumors, in that order of
@@ -287,7 +287,7 @@ impl Gossip {
     /// Encodes messages into a datagram. Messages that violate the wire format are dropped and counted.
     /// Returns `None` if no message remains.
     pub(crate) fn encode(&mut self, mut messages: Vec<Message>) -> Option<Arc<[u8]>> {
-        merge_claims(&mut messages);
+        merge_statements(&mut messages);
         let mut bytes = take(&mut self.encoding);
         bytes.clear();
         wire::begin(&self.header(), &mut bytes);
@@ -370,7 +370,7 @@ impl Gossip {
 }
 
 /// The sort key of a message within a datagram. Messages that need an immediate response come first, followed
-/// by records, announcements, claims and record requests.
+/// by records, announcements, statements and record requests.
 fn order_in_datagram(message: &Message) -> u8 {
     match message {
         Message::Beat(_) | Message::Ack { .. } | Message::Ping { .. } | Message::PingVia { .. } => 0,
@@ -382,13 +382,13 @@ fn order_in_datagram(message: &Message) -> u8 {
     }
 }
 
-/// Merges adjacent messages with liveness claims into one, and removes duplicate claims.
-fn merge_claims(messages: &mut Vec<Message>) {
+/// Merges adjacent messages with liveness statements into one, and removes duplicate statements.
+fn merge_statements(messages: &mut Vec<Message>) {
     messages.dedup_by(|message, before| match (before, message) {
-        (Message::Claims(known), Message::Claims(more)) if known.len() + more.len() <= CLAIMS_MAX => {
-            for claim in more.drain(..) {
-                if !known.contains(&claim) {
-                    known.push(claim);
+        (Message::Claims(known), Message::Claims(more)) if known.len() + more.len() <= STATEMENTS_MAX => {
+            for statement in more.drain(..) {
+                if !known.contains(&statement) {
+                    known.push(statement);
                 }
             }
             true

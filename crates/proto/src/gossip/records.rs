@@ -3,7 +3,7 @@
 use super::Gossip;
 use crate::replication::sync::{Arrived, MergeOutcome};
 use crate::shared::budget::Class;
-use crate::shared::member::{Claim, Liveness, Member, MemberId};
+use crate::shared::member::{Liveness, Member, MemberId, Statement};
 use crate::shared::member_table::Merged;
 use crate::shared::output::Event;
 use crate::shared::record::{Record, RumorId};
@@ -37,7 +37,7 @@ impl Source {
     }
 }
 
-/// Prepares a member record for sending. A dead member is sent as suspect, because only a liveness claim,
+/// Prepares a member record for sending. A dead member is sent as suspect, because only a liveness statement,
 /// which names the accusers, may declare a member dead.
 pub(super) fn with_dead_as_suspect(member: Member) -> Member {
     let liveness = if member.liveness == Liveness::Dead { Liveness::Suspect } else { member.liveness };
@@ -158,7 +158,7 @@ impl Gossip {
             self.relay.handle_record(now.mono, Record::Member(record), rumor, span, is_new && spread);
         }
         let hop = match source {
-            // If only the member's liveness or incarnation changed, gossip it as a claim too, for members
+            // If only the member's liveness or incarnation changed, gossip it as a statement too, for members
             // that the relay tree misses. Announcing the record's ID would not work, because the ID does not
             // cover the incarnation.
             Source::Relay(_) if !spread => Some(0),
@@ -168,8 +168,8 @@ impl Gossip {
             if spread {
                 self.rumors.put_member(now, member, rumor, hop, false, &mut self.rng);
             } else {
-                let claim = Claim::plain(id, member.incarnation, member.liveness);
-                self.rumors.put_claim(now, claim, &mut self.rng);
+                let statement = Statement::plain(id, member.incarnation, member.liveness);
+                self.rumors.put_statement(now, statement, &mut self.rng);
             }
         }
         is_new
@@ -181,7 +181,7 @@ impl Gossip {
         self.forget(now, old);
         self.staleness.handle_forgotten(old);
         self.record_writer_gone(now, old);
-        self.rumors.drop_claim(old);
+        self.rumors.drop_statement(old);
         self.health.heal.forget(old);
         self.relay.forget(old);
         self.with_forming(now, |forming, cx| forming.handle_replaced(cx, old));

@@ -15,14 +15,14 @@ pub const BACKLOG_DELAY_MAX: Duration = Duration::from_secs(1);
 /// The traffic class of a datagram, in order of decreasing priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Class {
-    /// Failure detection and the join handshake: BEAT, ACK, PING, direct liveness claims, HELLO, CHALLENGE
+    /// Failure detection and the join handshake: BEAT, ACK, PING, direct liveness statements, HELLO, CHALLENGE
     /// and WELCOME. Charged to the `Members` bucket, but never delayed.
     Detector,
     /// Pings through relays (`D5`), also charged to the `Members` bucket. They can be numerous, because each
     /// probe uses several relays and is retried. They are therefore delayed once the bucket is overdrawn by
     /// [`RELAYED_OVERDRAFT_SECS`].
     Relayed,
-    /// Member records, and claims about the liveness of members.
+    /// Member records, and statements about the liveness of members.
     Members,
     /// Entries of the shared state.
     Entries,

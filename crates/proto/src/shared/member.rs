@@ -1,4 +1,4 @@
-//! Members: their identity, the records that describe them, and claims about their liveness.
+//! Members: their identity, the records that describe them, and statements about their liveness.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -220,19 +220,19 @@ pub const ACCUSERS_MAX: usize = 2;
 /// A statement about the liveness of a member, made by a peer or by the member itself. It takes about 11 B,
 /// plus 10 B for each accuser.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Claim {
-    /// The member that the claim is about.
+pub struct Statement {
+    /// The member that the statement is about.
     pub id: MemberId,
     pub incarnation: Incarnation,
     pub liveness: Liveness,
-    /// The members that make this claim: one or two for `Suspect`, and the declaring member for `Dead`. Empty
+    /// The members that make this statement: one or two for `Suspect`, and the declaring member for `Dead`. Empty
     /// for `Alive`. For `Left`, it may name the member that reports the leave (`S6`).
     pub accusers: Vec<Accuser>,
 }
 
-impl Claim {
-    /// Creates a claim without accusers, for `Alive` or `Left`.
-    pub fn plain(id: MemberId, incarnation: Incarnation, liveness: Liveness) -> Claim {
-        Claim { id, incarnation, liveness, accusers: Vec::new() }
+impl Statement {
+    /// Creates a statement without accusers, for `Alive` or `Left`.
+    pub fn plain(id: MemberId, incarnation: Incarnation, liveness: Liveness) -> Statement {
+        Statement { id, incarnation, liveness, accusers: Vec::new() }
     }
 }

@@ -1,7 +1,7 @@
 //! The interface through which anti-entropy sessions read a snapshot of a Merkle tree.
 
 use crate::algorithms::merkle::FANOUT;
-use crate::shared::member::Claim;
+use crate::shared::member::Statement;
 use crate::shared::record::{RumorId, Tree};
 use crate::shared::wire::ListTag;
 use crate::time::{Now, Second};
@@ -32,7 +32,7 @@ pub struct Offer {
     /// Whether the record is too large for a datagram, so the peer must request it over a stream (`R6`).
     pub large: bool,
     /// For a member record: the member's liveness, to send along with the ID.
-    pub claim: Option<Claim>,
+    pub statement: Option<Statement>,
     /// For entries: the second in which this version was written.
     pub written: Option<Second>,
 }

@@ -365,5 +365,5 @@ fn only_members_without_keys_use_the_salted_handshake() {
     assert_eq!(rejection(&keyed), Some(DropCause::Unauthentic));
     assert_eq!(rejection(&sealer("y", &[])), Some(DropCause::Label));
     bytes[1] = 1;
-    assert_eq!(Preamble::decode(&bytes), None, "a salted preamble that claims to have keys");
+    assert_eq!(Preamble::decode(&bytes), None, "a salted preamble that announces keys");
 }

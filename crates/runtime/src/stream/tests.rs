@@ -280,11 +280,11 @@ async fn idle_connections_are_evicted_to_admit_a_member_at_the_same_address() {
 
 #[tokio::test]
 async fn a_member_with_keys_rejects_the_salted_handshake() {
-    for claims_keys in [0, 1] {
+    for announces_keys in [0, 1] {
         let (a, mut b) = (endpoint(&[]), endpoint(&[KEY]));
         let (id, sealer) = (a.id(), &a.streams.shared.sealer);
         let (mut by, mut preamble) = sealer.begin_salted(Purpose::Gossip, (id.0, 1), [1; 16]).unwrap();
-        preamble[1] = claims_keys;
+        preamble[1] = announces_keys;
         let frame = sealer.seal_frame(&mut by, &a.plain(1)).unwrap();
         let mut socket = TcpStream::connect(b.address()).await.unwrap();
         socket.write_all(&[&preamble[..], &frame].concat()).await.unwrap();

@@ -129,7 +129,7 @@ fn feedback_comes_from_members_that_do_not_count_it() {
 }
 
 #[test]
-fn claims_are_pushed_in_every_style() {
+fn statements_are_pushed_in_every_style() {
     for style in STYLES {
         let mut world = World::new(4, 50, config(style, Interest::Adaptive));
         world.start_whole(50);
@@ -184,7 +184,7 @@ fn pull_announces_entries_only_when_polled() {
             }
         }
     });
-    // The claims about this crash must not carry the entries along.
+    // The statements about this crash must not carry the entries along.
     world.crash(19);
     world.write(0, "small", vec![1]);
     world.write(1, "large", vec![1; 100_000]);
@@ -263,7 +263,7 @@ fn in_pure_rounds_only_an_awaited_write_travels_before_its_round() {
         let mut world = World::new(6, 5, pure_rounds(style, Duration::from_secs(60)));
         world.start_whole(5);
         world.write(0, "k", vec![1]);
-        // The claims about this member must not carry the entry along.
+        // The statements about this member must not carry the entry along.
         world.leave(4, Duration::from_secs(1));
         world.run(Duration::from_millis(500));
         assert!((1..4).all(|host| world.get(host, "k").is_none()), "{style:?}");

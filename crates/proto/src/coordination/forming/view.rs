@@ -10,7 +10,7 @@ use super::voters::exits::Witnesses;
 use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::join_status::JoinStatus;
-use crate::shared::member::{Claim, MemberId};
+use crate::shared::member::{MemberId, Statement};
 use crate::shared::member_table::MemberTable;
 use crate::shared::output::SeedCheck;
 use crate::shared::seeds::Seeds;
@@ -155,9 +155,9 @@ pub enum Action {
     Found,
     /// Drop the failure detector's evidence that this process has exited, because it has answered a ping.
     DoubtExit(MemberId),
-    /// Merge and gossip this claim.
-    Merge(Claim),
-    /// An operator has recovered the quorum. Merge these claims, and then call
+    /// Merge and gossip this statement.
+    Merge(Statement),
+    /// An operator has recovered the quorum. Merge these statements, and then call
     /// [`Forming::give_up_missing`](super::Forming::give_up_missing).
-    GiveUp(Vec<Claim>),
+    GiveUp(Vec<Statement>),
 }

@@ -132,9 +132,9 @@ impl Gossip {
             Action::Compare(id) => self.detector.confirm(now, id),
             Action::Found => self.join.become_ready(),
             Action::DoubtExit(id) => self.detector.doubt_exit(id),
-            Action::Merge(claim) => self.merge_status(now, &claim),
-            Action::GiveUp(claims) => {
-                claims.iter().for_each(|claim| self.merge_status(now, claim));
+            Action::Merge(statement) => self.merge_status(now, &statement),
+            Action::GiveUp(statements) => {
+                statements.iter().for_each(|statement| self.merge_status(now, statement));
                 self.join.give_up_seeds(&self.member_table);
                 self.with_forming(now, Forming::give_up_missing);
             }

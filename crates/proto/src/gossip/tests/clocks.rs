@@ -66,7 +66,8 @@ fn returned_member_with_a_slow_clock_has_the_missed_writes_before_it_takes_locks
     world.hosts[0].ahead_ms = 8_000;
     write_without_gossip(&mut world, 0, "missed");
     let accusers = vec![Accuser::new(world.id(0), 9.0)];
-    let death = Claim { id: world.id(1), incarnation: Incarnation(0), liveness: Liveness::Dead, accusers };
+    let death =
+        Statement { id: world.id(1), incarnation: Incarnation(0), liveness: Liveness::Dead, accusers };
     world.inject(1, world.id(0), address(0), &[Message::Claims(vec![death])]);
     let mut seconds = 0;
     while world.hosts[1].gossip.catch_up.may_lack_lock_writes(world.mono) {

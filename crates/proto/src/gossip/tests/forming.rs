@@ -11,7 +11,7 @@ use super::network::{Host, World, config};
 use super::secs;
 use crate::coordination::forming::Sign;
 use crate::gossip::BootstrapProblem;
-use crate::shared::member::{Accuser, Claim, HAS_LOCKS, Incarnation, Liveness, MemberId};
+use crate::shared::member::{Accuser, HAS_LOCKS, Incarnation, Liveness, MemberId, Statement};
 use crate::shared::output::{Event, Output, StreamId};
 use crate::shared::saved_rows::RowKey;
 use crate::{Config, Gossip, Seed};
@@ -996,10 +996,10 @@ fn workers_visitors_and_predecessors_do_not_exceed_the_deployment_size() {
     world.run_until(secs(2), is_exceeded);
 }
 
-fn witnessed(gossip: &Gossip, id: MemberId) -> Claim {
-    Claim {
+fn witnessed(gossip: &Gossip, id: MemberId) -> Statement {
+    Statement {
         accusers: vec![Accuser::witness(gossip.id())],
-        ..Claim::plain(id, Incarnation(0), Liveness::Dead)
+        ..Statement::plain(id, Incarnation(0), Liveness::Dead)
     }
 }
 

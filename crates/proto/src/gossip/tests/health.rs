@@ -6,7 +6,7 @@ use super::network::{World, address, config};
 use crate::Config;
 use crate::gossip::HealthSignals;
 use crate::shared::config::Limits;
-use crate::shared::member::{Accuser, Claim, Incarnation, Liveness, Tags};
+use crate::shared::member::{Accuser, Incarnation, Liveness, Statement, Tags};
 use crate::shared::output::{CallError, Event, StreamId};
 use crate::shared::wire::Message;
 
@@ -214,8 +214,8 @@ fn a_member_learns_of_a_verdict_that_arrives_after_it_has_refuted_the_suspicion(
     let (accuser, accused) = (world.id(0), world.id(2));
     for (liveness, deaths) in [(Liveness::Suspect, 0), (Liveness::Dead, 1)] {
         let accusers = vec![Accuser::new(accuser, 9.0)];
-        let claim = Claim { id: accused, incarnation: Incarnation(0), liveness, accusers };
-        world.inject(2, accuser, address(0), &[Message::Claims(vec![claim])]);
+        let statement = Statement { id: accused, incarnation: Incarnation(0), liveness, accusers };
+        world.inject(2, accuser, address(0), &[Message::Claims(vec![statement])]);
         assert_eq!(own_deaths(&world), [0, 0, deaths]);
     }
 }

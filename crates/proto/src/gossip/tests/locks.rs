@@ -256,7 +256,7 @@ fn the_verdict_of_a_seed_that_has_just_answered_makes_a_member_catch_up_before_i
     assert_catches_up_first(&mut world);
 }
 
-/// After a short partition the members disagree on who is suspect or dead, and their claims arrive in any
+/// After a short partition the members disagree on who is suspect or dead, and their statements arrive in any
 /// order.
 #[test]
 fn slow_a_lock_is_usable_after_a_short_partition_only_with_the_writes_made_meanwhile() {

@@ -34,7 +34,7 @@ use super::*;
 use crate::shared::budget::Class;
 use crate::shared::entry::Version;
 use crate::shared::entry::{Entry, ephemeral_ttl_ms};
-use crate::shared::member::{Accuser, Claim, MemberId};
+use crate::shared::member::{Accuser, MemberId, Statement};
 use crate::shared::output::{Change, ChangeKind, Healed};
 use crate::shared::record::Record;
 use crate::shared::wire::{Beat, Framing, HOP_COLD, Header, Message};
@@ -287,13 +287,13 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
     world.forget_events();
     let (b, c) = (world.id(1), world.id(2));
     let accuser = Accuser::new(c, 9.0);
-    let claim = |liveness, incarnation| Claim {
+    let statement = |liveness, incarnation| Statement {
         id: b,
         incarnation: Incarnation(incarnation),
         liveness,
         accusers: vec![accuser],
     };
-    world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Suspect, 0)])]);
+    world.inject(0, c, address(2), &[Message::Claims(vec![statement(Liveness::Suspect, 0)])]);
     assert_eq!(world.member_events(0), ["suspected b"]);
     world.run(secs(2));
     assert_eq!(world.member_events(0), ["suspected b", "refuted b"]);
@@ -302,12 +302,12 @@ fn a_false_accusation_is_refuted_with_a_higher_incarnation() {
     for host in &world.hosts[..3] {
         assert_eq!(host.gossip.member_table.status(b), Some((Incarnation(1), Liveness::Alive)));
     }
-    // An outdated claim changes nothing. A claim whose incarnation is far too high is rejected and counted.
+    // An outdated statement changes nothing. A statement whose incarnation is far too high is rejected and counted.
     world.forget_events();
     let refused = world.hosts[0].gossip.traffic.dropped_records_refused;
-    world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Suspect, 0)])]);
-    world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Suspect, 70_000)])]);
-    world.inject(0, c, address(2), &[Message::Claims(vec![claim(Liveness::Dead, 70_000)])]);
+    world.inject(0, c, address(2), &[Message::Claims(vec![statement(Liveness::Suspect, 0)])]);
+    world.inject(0, c, address(2), &[Message::Claims(vec![statement(Liveness::Suspect, 70_000)])]);
+    world.inject(0, c, address(2), &[Message::Claims(vec![statement(Liveness::Dead, 70_000)])]);
     assert_eq!(world.hosts[0].gossip.traffic.dropped_records_refused, refused + 2);
     world.run(secs(8));
     assert_eq!(world.member_events(0), Vec::<String>::new());
@@ -386,14 +386,15 @@ fn left_member_is_revived_by_a_newer_incarnation_but_not_by_a_late_verdict() {
     let c = world.id(2);
     world.hosts[2].up = false;
     world.forget_events();
-    let claim =
-        |incarnation, liveness| Message::Claims(vec![Claim::plain(c, Incarnation(incarnation), liveness)]);
-    world.inject(0, world.id(1), address(1), &[claim(1, Liveness::Left)]);
-    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Alive, claims::Verdict::Local));
-    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Dead, claims::Verdict::Local));
+    let statement = |incarnation, liveness| {
+        Message::Claims(vec![Statement::plain(c, Incarnation(incarnation), liveness)])
+    };
+    world.inject(0, world.id(1), address(1), &[statement(1, Liveness::Left)]);
+    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Alive, statements::Verdict::Local));
+    world.command(0, |g, now| g.apply_liveness_verdict(now, c, Liveness::Dead, statements::Verdict::Local));
     assert_eq!(world.liveness(0, "c"), Some(Liveness::Left));
-    world.inject(0, world.id(1), address(1), &[claim(2, Liveness::Left)]);
-    world.inject(0, world.id(1), address(1), &[claim(3, Liveness::Alive)]);
+    world.inject(0, world.id(1), address(1), &[statement(2, Liveness::Left)]);
+    world.inject(0, world.id(1), address(1), &[statement(3, Liveness::Alive)]);
     assert_eq!(world.member_events(0), ["left c", "revived c"]);
 }
 
@@ -455,7 +456,7 @@ fn malformed_datagrams_and_other_cluster_labels_are_counted_and_ignored() {
     let b = world.id(1);
     let mut plain = Vec::new();
     wire::begin(&Header::new(wire::label_hash("other"), b), &mut plain);
-    let dead = Claim {
+    let dead = Statement {
         id: b,
         incarnation: Incarnation(0),
         liveness: Liveness::Suspect,

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::Detector;
-use crate::shared::member::{Accuser, Claim, Incarnation, Liveness, MemberId};
+use crate::shared::member::{Accuser, Incarnation, Liveness, MemberId, Statement};
 use crate::tables::Recent;
 use crate::time::Mono;
 
@@ -34,11 +34,11 @@ impl LateWitnesses {
 }
 
 impl Detector {
-    /// The claim that `me` would make as a witness of the newcomer `id`, while its exit still lacks evidence.
-    pub fn late_witness_claim(&self, now: Mono, id: MemberId, me: MemberId) -> Option<Claim> {
+    /// The statement that `me` would make as a witness of the newcomer `id`, while its exit still lacks evidence.
+    pub fn late_witness_statement(&self, now: Mono, id: MemberId, me: MemberId) -> Option<Statement> {
         let (_, incarnation) = self.late_witnesses.closed.iter(now).find(|(closed, _)| **closed == id)?;
         let accusers = vec![Accuser::witness(me)];
-        (!self.is_exit_witnessed(id)).then_some(Claim {
+        (!self.is_exit_witnessed(id)).then_some(Statement {
             id,
             incarnation: *incarnation,
             liveness: Liveness::Suspect,
@@ -46,23 +46,24 @@ impl Detector {
         })
     }
 
-    /// Records the witnesses of a suspicion. If the suspect is a newcomer and has enough of them, returns the claim
+    /// Records the witnesses of a suspicion. If the suspect is a newcomer and has enough of them, returns the statement
     /// of its exit.
-    pub fn record_witnesses(&mut self, now: Mono, claim: &Claim) -> Option<Claim> {
-        if !self.is_newcomer(claim.id) || !claim.accusers.iter().any(|a| a.is_witness()) {
+    pub fn record_witnesses(&mut self, now: Mono, statement: &Statement) -> Option<Statement> {
+        if !self.is_newcomer(statement.id) || !statement.accusers.iter().any(|a| a.is_witness()) {
             return None;
         }
-        let (key, table) = ((claim.id, claim.incarnation), &mut self.late_witnesses.witnesses);
+        let (key, table) = ((statement.id, statement.incarnation), &mut self.late_witnesses.witnesses);
         let known = table.iter(now).filter(|(of, _)| **of == key).flat_map(|(_, witnesses)| witnesses);
-        let mut accusers = Vec::from_iter(known.chain(&claim.accusers).filter(|a| a.is_witness()).copied());
+        let mut accusers =
+            Vec::from_iter(known.chain(&statement.accusers).filter(|a| a.is_witness()).copied());
         accusers.sort_by_key(|a| a.id);
         accusers.dedup_by_key(|a| a.id);
         accusers.truncate(self.config.accusers);
         table.insert(now, key, accusers.clone());
-        (accusers.len() == self.config.accusers).then_some(Claim {
+        (accusers.len() == self.config.accusers).then_some(Statement {
             liveness: Liveness::Dead,
             accusers,
-            ..*claim
+            ..*statement
         })
     }
 }

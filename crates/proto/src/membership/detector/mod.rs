@@ -36,7 +36,7 @@ pub use verdicts::VerdictInfo;
 
 use crate::rng::Rng;
 use crate::shared::config;
-use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::member::{Liveness, MemberId, Statement};
 use crate::shared::member_table::MemberTable;
 use crate::shared::metrics::DetectorMetrics;
 use crate::shared::wire::{AckFlags, Beat, Message};
@@ -68,8 +68,8 @@ pub enum DetectorAction {
         /// Whether this member has received nothing for a long time (`D15`).
         deaf: bool,
     },
-    /// Suspect a member (`D7`). The engine builds the suspect claim and passes it to
-    /// [`Detector::handle_suspicion`]. It then gossips the claim and sends it to the suspect.
+    /// Suspect a member (`D7`). The engine builds the suspect statement and passes it to
+    /// [`Detector::handle_suspicion`]. It then gossips the statement and sends it to the suspect.
     Accuse {
         id: MemberId,
         /// The member's current phi, or 0 if this member does not monitor it.
@@ -120,11 +120,11 @@ pub enum AckMatch {
 /// The result of [`Detector::handle_suspicion`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SuspicionOutcome {
-    /// A new suspicion started (`D8`). The engine should gossip [`Detector::claim_of`].
+    /// A new suspicion started (`D8`). The engine should gossip [`Detector::statement_of`].
     New,
-    /// Another member has confirmed an existing suspicion. The engine should gossip [`Detector::claim_of`].
+    /// Another member has confirmed an existing suspicion. The engine should gossip [`Detector::statement_of`].
     MoreAccusers,
-    /// The suspect claim was outdated or already known.
+    /// The suspect statement was outdated or already known.
     Unchanged,
 }
 
@@ -524,13 +524,13 @@ impl Detector {
     }
 
     /// The current suspicion of `id` in the form that is gossiped, or `None` if `id` is not suspected.
-    pub fn claim_of(&self, id: MemberId) -> Option<Claim> {
-        self.suspicions.claim(id)
+    pub fn statement_of(&self, id: MemberId) -> Option<Statement> {
+        self.suspicions.statement(id)
     }
 
     #[cfg(test)]
-    fn suspicions(&self) -> Vec<Claim> {
-        self.suspicions.claims().collect()
+    fn suspicions(&self) -> Vec<Statement> {
+        self.suspicions.statements().collect()
     }
 
     /// The value of `cluster.phi()`.

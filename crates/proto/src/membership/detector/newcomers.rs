@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Detector;
 use super::connections::has_liveness_connections;
-use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::member::{Liveness, MemberId, Statement};
 use crate::shared::member_table::MemberTable;
 use crate::tables::make_room;
 use crate::time::Mono;
@@ -105,7 +105,7 @@ impl Detector {
     }
 
     fn has_witness(&self, id: MemberId) -> bool {
-        self.claim_of(id).is_some_and(|claim| claim.accusers.iter().any(|a| a.is_witness()))
+        self.statement_of(id).is_some_and(|statement| statement.accusers.iter().any(|a| a.is_witness()))
     }
 
     /// Whether `id` is a newcomer with a sign of an exit. Silence alone is no such sign.
@@ -137,18 +137,18 @@ impl Detector {
         self.newcomers.stage(id).is_some()
     }
 
-    /// Whether `claim` reports a failed short probe of a member that is an unconnected newcomer here too.
-    pub fn is_refusal_credible(&self, claim: &Claim) -> bool {
-        claim.accusers.iter().any(|a| a.was_refused())
-            && self.is_newcomer(claim.id)
-            && !self.connections.is_open(claim.id)
+    /// Whether `statement` reports a failed short probe of a member that is an unconnected newcomer here too.
+    pub fn is_refusal_credible(&self, statement: &Statement) -> bool {
+        statement.accusers.iter().any(|a| a.was_refused())
+            && self.is_newcomer(statement.id)
+            && !self.connections.is_open(statement.id)
     }
 
-    /// Shortens the running suspicion that `claim` confirms, if the claim reports a credible refusal.
-    pub(super) fn apply_refusal(&mut self, now: Mono, claim: &Claim) {
-        if self.is_refusal_credible(claim) {
-            self.newcomers.set_stage(now, claim.id, Stage::Accused);
-            self.schedule_final_pings(now, claim.id);
+    /// Shortens the running suspicion that `statement` confirms, if the statement reports a credible refusal.
+    pub(super) fn apply_refusal(&mut self, now: Mono, statement: &Statement) {
+        if self.is_refusal_credible(statement) {
+            self.newcomers.set_stage(now, statement.id, Stage::Accused);
+            self.schedule_final_pings(now, statement.id);
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::contacts::{CONTACTS_AFTER_PARTITION, RequestKind};
 use super::{Detector, DetectorAction, VerdictInfo};
 use crate::rng::Rng;
-use crate::shared::member::{Claim, Incarnation, MemberId};
+use crate::shared::member::{Incarnation, MemberId, Statement};
 use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Message;
 use crate::tables::Timed;
@@ -51,7 +51,7 @@ struct Probe {
     incarnation: Incarnation,
     /// A peer's report that the probed member is dead. It is sent with each PING, so that the member can
     /// refute it (`D12`).
-    report: Option<Box<Claim>>,
+    report: Option<Box<Statement>>,
     first_began_at: Mono,
     /// An attempt that begins before this time raises no suspicion (`D4`).
     tolerated_until: Option<Mono>,
@@ -77,7 +77,7 @@ struct Probe {
 struct QueuedProbe {
     id: MemberId,
     incarnation: Incarnation,
-    report: Option<Box<Claim>>,
+    report: Option<Box<Statement>>,
 }
 
 /// Running and queued probes, by probed member.
@@ -164,7 +164,7 @@ impl Detector {
         now: Mono,
         id: MemberId,
         incarnation: Incarnation,
-        report: Option<Box<Claim>>,
+        report: Option<Box<Statement>>,
     ) {
         // The first accuser has already waited for the threshold.
         let is_accused = report.is_some() || self.suspicions.contains(id);
@@ -250,8 +250,8 @@ impl Detector {
     /// `id` can refute it.
     fn send_probe_ping(&mut self, now: Mono, id: MemberId) {
         let report = self.probes.running.get(&id).and_then(|p| p.report.as_deref().cloned());
-        if let Some(claim) = report.or_else(|| self.claim_of(id)) {
-            self.send(id, Message::Claims(vec![claim]));
+        if let Some(statement) = report.or_else(|| self.statement_of(id)) {
+            self.send(id, Message::Claims(vec![statement]));
         }
         let seq = self.requests.push(now, id, RequestKind::Ping);
         self.send(id, Message::Ping { seq, origin: None });

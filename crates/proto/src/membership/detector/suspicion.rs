@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::contacts::{CONTACTS_AFTER_DEATH, RequestKind};
 use super::{DeathReportOutcome, Detector, DetectorAction, SuspicionOutcome, VerdictInfo};
 use crate::rng::Rng;
-use crate::shared::member::{ACCUSERS_MAX, Accuser, Claim, Incarnation, Liveness, MemberId};
+use crate::shared::member::{ACCUSERS_MAX, Accuser, Incarnation, Liveness, MemberId, Statement};
 use crate::shared::member_table::MemberTable;
 use crate::shared::wire::Message;
 use crate::tables::Timed;
@@ -59,8 +59,8 @@ impl Suspicion {
         self.accusers.iter().filter(|a| a.is_witness()).count()
     }
 
-    fn claim(&self, id: MemberId) -> Claim {
-        Claim {
+    fn statement(&self, id: MemberId) -> Statement {
+        Statement {
             id,
             incarnation: self.incarnation,
             liveness: Liveness::Suspect,
@@ -103,13 +103,13 @@ impl Suspicions {
             .is_some_and(|s| s.incarnation >= incarnation && s.accusers.iter().any(|a| a.id == accuser))
     }
 
-    pub(super) fn claim(&self, id: MemberId) -> Option<Claim> {
-        self.running.get(&id).map(|s| s.claim(id))
+    pub(super) fn statement(&self, id: MemberId) -> Option<Statement> {
+        self.running.get(&id).map(|s| s.statement(id))
     }
 
     #[cfg(test)]
-    pub(super) fn claims(&self) -> impl Iterator<Item = Claim> + '_ {
-        self.running.iter().map(|(id, s)| s.claim(*id))
+    pub(super) fn statements(&self) -> impl Iterator<Item = Statement> + '_ {
+        self.running.iter().map(|(id, s)| s.statement(*id))
     }
 
     pub(super) fn phi(&self, id: MemberId) -> Option<f64> {
@@ -133,42 +133,42 @@ impl Detector {
         if self.suspicions.one_accuser_suffices { 1 } else { self.config.accusers }
     }
 
-    /// Handles a claim that a member is suspect. The claim comes from a peer, or from this member's own
+    /// Handles a statement that a member is suspect. The statement comes from a peer, or from this member's own
     /// [`DetectorAction::Accuse`] (`D8`, `D9`).
     ///
     /// The engine has checked that the suspect is known and live, that the incarnation is current, and that
     /// at least one accuser is not dead. Unless the result is [`SuspicionOutcome::Unchanged`], the engine
-    /// then marks the member as suspect and gossips [`Detector::claim_of`].
+    /// then marks the member as suspect and gossips [`Detector::statement_of`].
     pub fn handle_suspicion(
         &mut self,
         now: Now,
-        claim: &Claim,
+        statement: &Statement,
         member_table: &MemberTable,
         rng: &mut Rng,
     ) -> SuspicionOutcome {
-        let (now, id) = (now.mono, claim.id);
+        let (now, id) = (now.mono, statement.id);
         self.update_accusers_needed(now, member_table);
         // A member that is dead or has left can only be suspected at a newer incarnation.
         let is_current = member_table.status(id).is_some_and(|(known, liveness)| {
-            known < claim.incarnation || (known == claim.incarnation && liveness.is_live())
+            known < statement.incarnation || (known == statement.incarnation && liveness.is_live())
         });
         let accusers_are_dead =
-            claim.accusers.iter().all(|a| member_table.liveness(a.id) == Some(Liveness::Dead));
+            statement.accusers.iter().all(|a| member_table.liveness(a.id) == Some(Liveness::Dead));
         if !is_current || id == member_table.my_id() || accusers_are_dead {
             return SuspicionOutcome::Unchanged;
         }
         let me = member_table.my_id();
-        if claim.accusers.contains(&Accuser::witness(me)) && !self.suspicions.is_found_gone(id, me) {
+        if statement.accusers.contains(&Accuser::witness(me)) && !self.suspicions.is_found_gone(id, me) {
             self.isolation.record_exit(now);
         }
         let accusers_max = self.config.accusers.min(ACCUSERS_MAX);
         if let Some(s) = self.suspicions.running.get_mut(&id) {
-            if s.incarnation > claim.incarnation {
+            if s.incarnation > statement.incarnation {
                 return SuspicionOutcome::Unchanged;
             }
-            if s.incarnation == claim.incarnation {
+            if s.incarnation == statement.incarnation {
                 let mut grew = false;
-                for accuser in &claim.accusers {
+                for accuser in &statement.accusers {
                     let same = s.accusers.iter().position(|a| a.id == accuser.id);
                     let slot = match same {
                         Some(at) => s.accusers.get(at).filter(|old| accuser.outweighs(**old)).map(|_| at),
@@ -185,7 +185,7 @@ impl Detector {
                         grew = true;
                     }
                 }
-                self.apply_refusal(now, claim);
+                self.apply_refusal(now, statement);
                 if !grew {
                     return SuspicionOutcome::Unchanged;
                 }
@@ -196,22 +196,22 @@ impl Detector {
         }
         self.metrics.suspicions += 1;
         let mut accusers: Vec<Accuser> = Vec::with_capacity(accusers_max);
-        for accuser in &claim.accusers {
+        for accuser in &statement.accusers {
             if accusers.len() < accusers_max && accusers.iter().all(|a| a.id != accuser.id) {
                 accusers.push(*accuser);
             }
         }
         let is_accuser = accusers.iter().any(|a| a.id == member_table.my_id());
         let suspicion =
-            Suspicion { incarnation: claim.incarnation, since: now, accusers, ..Suspicion::default() };
+            Suspicion { incarnation: statement.incarnation, since: now, accusers, ..Suspicion::default() };
         self.suspicions.running.insert(id, Mono::FAR, suspicion);
-        self.apply_refusal(now, claim);
+        self.apply_refusal(now, statement);
         self.schedule_final_pings(now, id);
         // Verify the suspicion with a probe if this member monitors the suspect, or is one of a few members
         // chosen at random (`D8`).
         let should_verify = self.edges.is_monitored(id) || self.should_verify(member_table, rng);
         if !is_accuser && should_verify {
-            self.start_probe(now, id, claim.incarnation, None);
+            self.start_probe(now, id, statement.incarnation, None);
         }
         SuspicionOutcome::New
     }
@@ -220,17 +220,17 @@ impl Detector {
     pub fn handle_death_report(
         &mut self,
         now: Now,
-        claim: &Claim,
+        statement: &Statement,
         member_table: &MemberTable,
     ) -> DeathReportOutcome {
-        let (now, id) = (now.mono, claim.id);
-        let known = member_table.status(id).filter(|(inc, l)| l.is_live() && *inc <= claim.incarnation);
+        let (now, id) = (now.mono, statement.id);
+        let known = member_table.status(id).filter(|(inc, l)| l.is_live() && *inc <= statement.incarnation);
         if known.is_none() || id == member_table.my_id() {
             return DeathReportOutcome::Ignored;
         }
         match self.suspicions.running.get_mut(&id) {
-            Some(s) if s.incarnation > claim.incarnation => DeathReportOutcome::Ignored,
-            Some(s) if s.incarnation == claim.incarnation => {
+            Some(s) if s.incarnation > statement.incarnation => DeathReportOutcome::Ignored,
+            Some(s) if s.incarnation == statement.incarnation => {
                 if !s.reported_dead {
                     s.reported_dead = true;
                     self.schedule_final_pings(now, id);
@@ -238,7 +238,7 @@ impl Detector {
                 DeathReportOutcome::Corroborated
             }
             _ => {
-                self.start_probe(now, id, claim.incarnation, Some(Box::new(claim.clone())));
+                self.start_probe(now, id, statement.incarnation, Some(Box::new(statement.clone())));
                 DeathReportOutcome::Probing
             }
         }
@@ -427,9 +427,9 @@ impl Detector {
         let unanswered = s.answers == answers;
         let due = now + s.gap;
         let accusers = vec![Accuser::new(member_table.my_id(), phi)];
-        let claim = Claim { accusers, ..s.claim(id) };
+        let statement = Statement { accusers, ..s.statement(id) };
         self.suspicions.running.set_due(id, due);
-        self.send(id, Message::Claims(vec![claim]));
+        self.send(id, Message::Claims(vec![statement]));
         if unanswered && let Some(other) = member_table.pick_alive(rng, 1, &[id]).pop() {
             let seq = self.requests.push(now, other, RequestKind::Ping);
             self.send(other, Message::Ping { seq, origin: None });

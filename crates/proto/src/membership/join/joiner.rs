@@ -123,15 +123,15 @@ impl Join {
         let is_first = self.seeds.set_pending(false);
         let (failures, fresh) = self.seeds.replace(now.mono, member_table.me().address(), seeds);
         self.emit_seed_failures(failures);
-        if let Some(unclaimed) = self
+        if let Some(unoccupied) = self
             .seeds
-            .pick_unclaimed(member_table, Mono(0), rng)
+            .pick_unoccupied(member_table, Mono(0), rng)
             .filter(|_| is_first || self.has_joined_or_bootstrapped())
         {
             if fresh || member_table.live_count() == 1 || self.is_held_by_census() {
                 self.search_seeds(now.mono, member_table, rng);
             } else {
-                self.send_hello_to_seed(now.mono, unclaimed, member_table);
+                self.send_hello_to_seed(now.mono, unoccupied, member_table);
             }
         }
         fresh
@@ -256,12 +256,12 @@ impl Join {
             };
             self.seeds.pick(me, rng).or_else(|| other(rng))
         } else {
-            self.seeds.pick_unclaimed(member_table, self.search_since, rng)
+            self.seeds.pick_unoccupied(member_table, self.search_since, rng)
         };
         if attempt {
             let others = match self.phase {
                 Phase::Hello => self.seeds.has_untried(me, self.hello_since, to),
-                _ => self.seeds.has_untried_unclaimed(member_table, self.search_since, to),
+                _ => self.seeds.has_untried_unoccupied(member_table, self.search_since, to),
             };
             self.next_hello_at = now
                 + if others {
@@ -569,7 +569,7 @@ impl Join {
         if !self.has_joined_or_bootstrapped() {
             return None;
         }
-        let to = self.seeds.pick_unclaimed(member_table, Mono(0), rng)?;
+        let to = self.seeds.pick_unoccupied(member_table, Mono(0), rng)?;
         if member_table.live_count() > 1
             && !self.is_held_by_census()
             && !rng.chance((SEED_CONTACTS_PER_PERIOD / member_table.live_count() as f64).min(0.25))

@@ -25,7 +25,7 @@ use std::time::Duration;
 use crate::rng::Rng;
 use crate::shared::budget::DATAGRAM_OVERHEAD;
 use crate::shared::config::{Config, RepairRule, SeedError};
-use crate::shared::member::{Claim, Generation, Member, MemberId};
+use crate::shared::member::{Generation, Member, MemberId, Statement};
 use crate::shared::member_table::MemberTable;
 use crate::shared::metrics::JoinMetrics;
 use crate::shared::record::Tree;
@@ -535,12 +535,12 @@ impl Join {
         cursor: u64,
         allowance_bytes: usize,
         member_table: &MemberTable,
-        claim_of: &dyn Fn(MemberId) -> Option<Claim>,
+        statement_of: &dyn Fn(MemberId) -> Option<Statement>,
     ) -> Vec<Message> {
         let (mut pages, mut from, mut left) = (Vec::new(), cursor, allowance_bytes);
         while tree == Tree::Members && pages.len() < PAGES_PER_PULL {
             let (page, bytes) =
-                self.member_order.page(now.mono, from, self.payload_bytes_max, member_table, claim_of);
+                self.member_order.page(now.mono, from, self.payload_bytes_max, member_table, statement_of);
             let Some(rest) = left.checked_sub(bytes + self.overhead_bytes) else { break };
             left = rest;
             from = page.next;
@@ -562,9 +562,9 @@ impl Join {
         from: u64,
         bytes_max: usize,
         member_table: &MemberTable,
-        claim_of: &dyn Fn(MemberId) -> Option<Claim>,
+        statement_of: &dyn Fn(MemberId) -> Option<Statement>,
     ) -> Page {
-        self.member_order.page(now.mono, from, bytes_max, member_table, claim_of).0
+        self.member_order.page(now.mono, from, bytes_max, member_table, statement_of).0
     }
 
     pub fn poll_action(&mut self) -> Option<JoinAction> {

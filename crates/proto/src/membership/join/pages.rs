@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::shared::member::{Claim, MemberId};
+use crate::shared::member::{MemberId, Statement};
 use crate::shared::member_table::MemberTable;
 use crate::shared::record::{Record, Tree};
-use crate::shared::wire::{Page, claim_bytes, record_bytes};
+use crate::shared::wire::{Page, record_bytes, statement_bytes};
 use crate::time::Mono;
 
 /// Up to this many members, the sorted member list is rebuilt after every change. A longer list is rebuilt at
@@ -52,7 +52,7 @@ impl SortedMemberCache {
         from: u64,
         bytes_max: usize,
         member_table: &MemberTable,
-        claim_of: &dyn Fn(MemberId) -> Option<Claim>,
+        statement_of: &dyn Fn(MemberId) -> Option<Statement>,
     ) -> (Page, usize) {
         self.refresh(now, member_table);
         let mut page = Page {
@@ -61,15 +61,15 @@ impl SortedMemberCache {
             next: u64::MAX,
             last: true,
             records: Default::default(),
-            claims: Vec::new(),
+            statements: Vec::new(),
         };
         let mut bytes = PAGE_OVERHEAD_BYTES;
         let start = self.order.partition_point(|&(key_hash, _)| key_hash < from);
         for &(key_hash, id) in self.order.iter().skip(start) {
             let Some(member) = member_table.get(id).filter(|m| m.liveness.is_live()) else { continue };
-            let claim = claim_of(id);
+            let statement = statement_of(id);
             let record = Record::Member(member);
-            let more = record_bytes(&record) + claim.as_ref().map_or(0, claim_bytes);
+            let more = record_bytes(&record) + statement.as_ref().map_or(0, statement_bytes);
             if bytes + more > bytes_max && !page.records.is_empty() {
                 page.next = key_hash.max(from.saturating_add(1));
                 page.last = false;
@@ -77,7 +77,7 @@ impl SortedMemberCache {
             }
             bytes += more;
             page.records.push(record);
-            page.claims.extend(claim);
+            page.statements.extend(statement);
         }
         (page, bytes)
     }

@@ -1,9 +1,9 @@
-//! Collects records, record IDs and liveness claims for one gossip datagram.
+//! Collects records, record IDs and liveness statements for one gossip datagram.
 
 use crate::shared::budget::Class;
-use crate::shared::member::{Claim, MemberId};
+use crate::shared::member::{MemberId, Statement};
 use crate::shared::record::{Record, RumorId};
-use crate::shared::wire::{self, CLAIMS_MAX, Message};
+use crate::shared::wire::{self, Message, STATEMENTS_MAX};
 
 /// The header size of an IHAVE, WANT or CLAIMS message: its kind, its length, and one byte of flags or count.
 /// The header of a SEEN message is one byte smaller.
@@ -30,7 +30,7 @@ pub(super) struct PayloadBuilder {
     ids: Vec<RumorId>,
     large_ids: Vec<RumorId>,
     has_poll: bool,
-    claims: Vec<Claim>,
+    statements: Vec<Statement>,
 }
 
 impl PayloadBuilder {
@@ -50,8 +50,8 @@ impl PayloadBuilder {
         self.ids.len() + self.large_ids.len()
     }
 
-    pub fn has_claims(&self) -> bool {
-        !self.claims.is_empty()
+    pub fn has_statements(&self) -> bool {
+        !self.statements.is_empty()
     }
 
     pub fn fits_record(&self, bytes: usize) -> bool {
@@ -79,12 +79,12 @@ impl PayloadBuilder {
         fits
     }
 
-    pub fn add_claim(&mut self, claim: &Claim) -> bool {
-        let head = if self.claims.is_empty() { LIST_HEADER_BYTES } else { 0 };
-        let bytes = head + wire::claim_bytes(claim);
-        let fits = self.bytes + bytes <= self.max_payload && self.claims.len() < CLAIMS_MAX;
+    pub fn add_statement(&mut self, statement: &Statement) -> bool {
+        let head = if self.statements.is_empty() { LIST_HEADER_BYTES } else { 0 };
+        let bytes = head + wire::statement_bytes(statement);
+        let fits = self.bytes + bytes <= self.max_payload && self.statements.len() < STATEMENTS_MAX;
         if fits {
-            self.claims.push(claim.clone());
+            self.statements.push(statement.clone());
             self.bytes += bytes;
         }
         fits
@@ -102,7 +102,7 @@ impl PayloadBuilder {
     }
 
     /// Returns the messages in the order in which receivers should handle them: records, record IDs, the poll
-    /// that those IDs are the summary for, and liveness claims.
+    /// that those IDs are the summary for, and liveness statements.
     pub fn into_messages(self) -> Vec<Message> {
         let mut messages: Vec<Message> =
             self.records.into_iter().map(|(hop, record)| Message::Record { hop, record }).collect();
@@ -114,8 +114,8 @@ impl PayloadBuilder {
         if self.has_poll {
             messages.push(Message::RumorPoll);
         }
-        if !self.claims.is_empty() {
-            messages.push(Message::Claims(self.claims));
+        if !self.statements.is_empty() {
+            messages.push(Message::Claims(self.statements));
         }
         messages
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Rumors;
 use super::content::{PayloadBuilder, PendingPayload};
-use super::hot::{CLAIMS, Item, Rumor, UNSENT_QUEUES};
+use super::hot::{Item, Rumor, STATEMENTS, UNSENT_QUEUES};
 use crate::rng::Rng;
 use crate::shared::budget::{Budget, Class};
 use crate::shared::config::{GossipOptions, Style};
@@ -24,7 +24,7 @@ const FLUSH_JITTER: Duration = Duration::from_millis(5);
 /// instead of to all of them.
 const STRIPE_THRESHOLD_DATAGRAMS: usize = 4;
 
-/// The send state for one class of rumors. Queue 0 has liveness claims and member records, and queue 1 has
+/// The send state for one class of rumors. Queue 0 has liveness statements and member records, and queue 1 has
 /// state entries.
 pub(super) struct FlushQueue {
     pub class: Class,
@@ -95,7 +95,7 @@ impl FlushQueue {
 /// its ID is announced. Returns `false` if the rumor does not fit.
 pub(super) fn add_to_datagram(content: &mut PayloadBuilder, rumor: &Rumor, in_full: bool) -> bool {
     match &rumor.item {
-        Item::Claim(claim) => content.add_claim(claim),
+        Item::Statement(statement) => content.add_statement(statement),
         Item::Record(record, _) if in_full && !rumor.large => {
             let bytes = rumor.bytes as usize;
             content.fits_record(bytes) && content.add_record(rumor.hop, record.clone(), bytes)
@@ -163,9 +163,9 @@ impl Rumors {
         let class = self.flush_queues[tree].class;
         let peers = self.flush_queues[tree].peers.clone();
         if tree == 0 {
-            self.fill_from_queue(&mut content, CLAIMS);
+            self.fill_from_queue(&mut content, STATEMENTS);
         }
-        if self.flush_queues[tree].striped && !content.has_claims() {
+        if self.flush_queues[tree].striped && !content.has_statements() {
             let (in_full, ids) = UNSENT_QUEUES[tree];
             let older_ids = match (self.hot.oldest_unsent(in_full), self.hot.oldest_unsent(ids)) {
                 (Some(payload), Some(id)) => id < payload,

@@ -1,5 +1,5 @@
 //! The hot list (`R1`): the rumors that are being gossiped, indexed by subject, ID and age. It holds at most
-//! one rumor for each liveness claim, member name and state key.
+//! one rumor for each liveness statement, member name and state key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -8,24 +8,24 @@ use std::time::Duration;
 use hashbrown::HashTable;
 
 use crate::shared::config::Limits;
-use crate::shared::member::{Claim, MemberId};
+use crate::shared::member::{MemberId, Statement};
 use crate::shared::record::{Record, RumorId};
 use crate::time::Mono;
 
 /// The content of a rumor.
 #[derive(Clone, Debug)]
 pub(super) enum Item {
-    Claim(Claim),
+    Statement(Statement),
     Record(Record, RumorId),
 }
 
-/// A claim or record that is being gossiped. The struct is kept small, because there is one for every member
+/// A statement or record that is being gossiped. The struct is kept small, because there is one for every member
 /// after a partition heals.
 #[derive(Clone, Debug)]
 pub(super) struct Rumor {
     pub item: Item,
     pub hop: u8,
-    /// The size of the message that carries the record, in bytes. 0 for a liveness claim.
+    /// The size of the message that carries the record, in bytes. 0 for a liveness statement.
     pub bytes: u32,
     /// Whether the record is too large for a datagram, so that peers must fetch it over a stream (`R6`).
     pub large: bool,
@@ -56,7 +56,7 @@ pub(super) struct Rumor {
 /// What a rumor is about. There is at most one rumor about each subject.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Subject<'a> {
-    Claim(MemberId),
+    Statement(MemberId),
     Member(&'a str),
     Entry(&'a [u8]),
 }
@@ -95,21 +95,21 @@ impl Rumor {
     pub fn as_record(&self) -> Option<Record> {
         match &self.item {
             Item::Record(record, _) => Some(record.clone()),
-            Item::Claim(_) => None,
+            Item::Statement(_) => None,
         }
     }
 
-    /// The record's ID, or `None` for a liveness claim.
+    /// The record's ID, or `None` for a liveness statement.
     pub fn id(&self) -> Option<RumorId> {
         match self.item {
             Item::Record(_, id) => Some(id),
-            Item::Claim(_) => None,
+            Item::Statement(_) => None,
         }
     }
 
     fn subject(&self) -> Subject<'_> {
         match &self.item {
-            Item::Claim(claim) => Subject::Claim(claim.id),
+            Item::Statement(statement) => Subject::Statement(statement.id),
             Item::Record(Record::Member(member), _) => Subject::Member(member.name()),
             Item::Record(Record::Entry(entry), _) => Subject::Entry(&entry.key),
         }
@@ -117,7 +117,7 @@ impl Rumor {
 
     fn kind(&self) -> usize {
         match &self.item {
-            Item::Claim(_) => CLAIM,
+            Item::Statement(_) => STATEMENT,
             Item::Record(Record::Member(_), _) => MEMBER,
             Item::Record(Record::Entry(_), _) => ENTRY,
         }
@@ -125,7 +125,7 @@ impl Rumor {
 
     fn queue_index(&self) -> usize {
         match (self.kind(), self.in_full) {
-            (CLAIM, _) => CLAIMS,
+            (STATEMENT, _) => STATEMENTS,
             (MEMBER, true) => MEMBERS_FULL,
             (MEMBER, false) => MEMBERS_IDS,
             (_, true) => ENTRIES_FULL,
@@ -134,12 +134,12 @@ impl Rumor {
     }
 }
 
-const CLAIM: usize = 0;
+const STATEMENT: usize = 0;
 const MEMBER: usize = 1;
 const ENTRY: usize = 2;
 
 // Indexes of the queues of rumors that have not been sent yet.
-pub(super) const CLAIMS: usize = 0;
+pub(super) const STATEMENTS: usize = 0;
 pub(super) const MEMBERS_FULL: usize = 1;
 pub(super) const MEMBERS_IDS: usize = 2;
 pub(super) const ENTRIES_FULL: usize = 3;
@@ -161,7 +161,7 @@ pub(super) struct HotList {
     by_subject: HashTable<u64>,
     subject_hasher: RandomState,
     by_id: BTreeMap<RumorId, u64>,
-    /// For each kind of rumor (liveness claim, member record, entry), the rumors that count toward its size
+    /// For each kind of rumor (liveness statement, member record, entry), the rumors that count toward its size
     /// limit, oldest first. A local write counts only after it was first sent.
     by_age: [BTreeSet<u64>; 3],
     /// The queues of rumors that have not been sent yet.
@@ -331,16 +331,16 @@ impl HotList {
         let (in_full, ids) = UNSENT_QUEUES[tree];
         !self.waiting[in_full].is_empty()
             || !self.waiting[ids].is_empty()
-            || (tree == 0 && !self.waiting[CLAIMS].is_empty())
+            || (tree == 0 && !self.waiting[STATEMENTS].is_empty())
     }
 
     /// The sequence numbers of the rumors to repeat in a gossip round: those that were added at or before
     /// `before` and have been sent once. `tree` is 0 for members and 1 for entries.
     ///
-    /// The rumors are ordered by kind (liveness claims, member records, entries), then by fewest rounds, then
+    /// The rumors are ordered by kind (liveness statements, member records, entries), then by fewest rounds, then
     /// by age.
     pub fn rumors_for_tick(&self, tree: usize, before: Mono) -> Vec<u64> {
-        let kinds = if tree == 0 { CLAIM..=MEMBER } else { ENTRY..=ENTRY };
+        let kinds = if tree == 0 { STATEMENT..=MEMBER } else { ENTRY..=ENTRY };
         let mut chosen: Vec<(usize, u8, u64)> = kinds
             .flat_map(|kind| self.by_age[kind].iter().map(move |&number| (kind, number)))
             .filter_map(|(kind, number)| {

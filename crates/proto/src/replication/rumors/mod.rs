@@ -1,11 +1,11 @@
-//! Random gossip of liveness claims and records (`R1`-`R9`).
+//! Random gossip of liveness statements and records (`R1`-`R9`).
 //!
 //! A *rumor* is a recent update that this member is still gossiping. Its first send, the *flush*, happens
 //! soon after it is added. Periodic gossip rounds, the *ticks*, then repeat it for as long as it is *hot*. A
 //! member that receives only a record's ID requests the record with a WANT message.
 //!
 //! All output goes through [`Rumors::poll_datagram`], one datagram at a time, and is charged to the bandwidth
-//! [`Budget`]. There are two send queues, so that liveness claims and member records never wait behind state
+//! [`Budget`]. There are two send queues, so that liveness statements and member records never wait behind state
 //! entries.
 
 mod content;
@@ -29,7 +29,7 @@ use crate::rng::Rng;
 use crate::shared::budget::{BACKLOG_DELAY_MAX, Budget, Class, DATAGRAM_OVERHEAD};
 use crate::shared::config::{Config, GossipOptions, Interest, Style};
 use crate::shared::entry::{Entry, Key};
-use crate::shared::member::{Claim, Member, MemberId};
+use crate::shared::member::{Member, MemberId, Statement};
 use crate::shared::member_table::MemberTable;
 use crate::shared::metrics::RumorMetrics;
 use crate::shared::record::{Record, RumorId};
@@ -165,10 +165,10 @@ impl Rumors {
         }
     }
 
-    /// Starts gossiping a claim about a member's liveness, replacing any older claim about that member
+    /// Starts gossiping a statement about a member's liveness, replacing any older statement about that member
     /// (`R1`).
-    pub fn put_claim(&mut self, now: Now, claim: Claim, rng: &mut Rng) {
-        self.insert(now, Rumor::new(Item::Claim(claim), now.mono), 0, rng);
+    pub fn put_statement(&mut self, now: Now, statement: Statement, rng: &mut Rng) {
+        self.insert(now, Rumor::new(Item::Statement(statement), now.mono), 0, rng);
     }
 
     /// Starts gossiping a member record, replacing any older record with the same name. `hop` is 0 if the
@@ -246,9 +246,9 @@ impl Rumors {
         }
     }
 
-    /// Stops gossiping the liveness claim about the member `id`.
-    pub fn drop_claim(&mut self, id: MemberId) {
-        self.hot.remove_by_subject(Subject::Claim(id));
+    /// Stops gossiping the liveness statement about the member `id`.
+    pub fn drop_statement(&mut self, id: MemberId) {
+        self.hot.remove_by_subject(Subject::Statement(id));
     }
 
     /// Stops gossiping `key`, because its entry was replaced by a version that is not gossiped.

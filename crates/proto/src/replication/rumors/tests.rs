@@ -82,9 +82,9 @@ impl Harness {
     }
 }
 
-fn suspicion(id: u64) -> Claim {
+fn suspicion(id: u64) -> Statement {
     let accusers = vec![Accuser::new(MemberId(77), 9.0)];
-    Claim { id: MemberId(id), incarnation: Incarnation(0), liveness: Liveness::Suspect, accusers }
+    Statement { id: MemberId(id), incarnation: Incarnation(0), liveness: Liveness::Suspect, accusers }
 }
 
 fn full_records(sent_datagrams: &[(f64, DatagramPayload)]) -> usize {
@@ -168,16 +168,16 @@ fn newer_version_replaces_the_rumor_and_restarts_its_rounds() {
     let all = b.run(at(3_000_000));
     assert_eq!((full_records(&all), ids(&all)), (4, 9));
     for round in 0..3 {
-        b.rumors.put_claim(at(3_000_000 + round), suspicion(7), &mut b.rng);
+        b.rumors.put_statement(at(3_000_000 + round), suspicion(7), &mut b.rng);
     }
-    b.rumors.drop_claim(MemberId(8));
+    b.rumors.drop_statement(MemberId(8));
     assert_eq!(b.rumors.hot(), 1);
-    b.rumors.drop_claim(MemberId(7));
+    b.rumors.drop_statement(MemberId(7));
     assert!(b.run(at(4_000_000)).is_empty());
 }
 
 #[test]
-fn claims_are_sent_in_full_in_every_style_and_before_records() {
+fn statements_are_sent_in_full_in_every_style_and_before_records() {
     for style in [Style::Push, Style::LazyPush, Style::Tree] {
         let mut config = Config::lan();
         config.gossip.style = style;
@@ -192,15 +192,15 @@ fn claims_are_sent_in_full_in_every_style_and_before_records() {
             &mut b.rng,
         );
         b.put(at(0), &entry("k", 1), 0, true);
-        b.rumors.put_claim(at(0), suspicion(7), &mut b.rng);
+        b.rumors.put_statement(at(0), suspicion(7), &mut b.rng);
         let all = b.run(at(2_000_000));
-        let claims: usize = all
+        let statements: usize = all
             .iter()
             .filter(|(_, p)| p.messages.iter().any(|m| matches!(m, Message::Claims(_))))
             .inspect(|(_, p)| assert_eq!(p.class, Class::Members))
             .map(|(_, p)| p.to.len())
             .sum();
-        assert_eq!(claims, 4 + 3 * 3, "{style:?}");
+        assert_eq!(statements, 4 + 3 * 3, "{style:?}");
         let expected = match style {
             Style::Push => (2 * 13, 0),
             Style::LazyPush | Style::Pull => (0, 2 * 13),
@@ -332,7 +332,7 @@ fn want_is_retried_with_the_latest_announcer_and_then_abandoned() {
 }
 
 #[test]
-fn exhausted_budget_delays_entries_but_not_claims() {
+fn exhausted_budget_delays_entries_but_not_statements() {
     let mut b = harness_with(Config { bytes_per_second_max: 20_000, ..Config::lan() }, 100);
     for i in 0..5_000 {
         let put = b.put(at(0), &entry(&format!("k{i}"), 1), 0, true);
@@ -346,10 +346,10 @@ fn exhausted_budget_delays_entries_but_not_claims() {
     let sent: usize =
         first.iter().map(|(_, p)| p.messages.iter().map(message_bytes).sum::<usize>() * p.to.len()).sum();
     assert!((40_000..105_000).contains(&sent), "{sent}");
-    b.rumors.put_claim(at(5_000_000), suspicion(7), &mut b.rng);
+    b.rumors.put_statement(at(5_000_000), suspicion(7), &mut b.rng);
     let soon = b.run(at(5_006_000));
-    let claims = soon.iter().find(|(_, p)| p.messages.iter().any(|m| matches!(m, Message::Claims(_))));
-    assert_eq!(claims.map(|(_, p)| p.to.len()), Some(4), "claims do not wait behind entries");
+    let statements = soon.iter().find(|(_, p)| p.messages.iter().any(|m| matches!(m, Message::Claims(_))));
+    assert_eq!(statements.map(|(_, p)| p.to.len()), Some(4), "statements do not wait behind entries");
     assert!(b.rumors.backlogged(at(5_006_000)));
     b.run(at(60_000_000));
     assert!(!b.rumors.backlogged(at(60_000_000)), "the backlog has drained");
@@ -382,7 +382,7 @@ fn member_without_peers_sends_nothing_and_keeps_no_rumors() {
     for i in 0..3_000 {
         b.put(at(0), &entry(&format!("k{i}"), 1), 0, true);
     }
-    b.rumors.put_claim(at(0), suspicion(7), &mut b.rng);
+    b.rumors.put_statement(at(0), suspicion(7), &mut b.rng);
     assert!(b.run(at(2_000_000)).is_empty());
     assert_eq!((b.rumors.hot(), b.rumors.deadline()), (0, Mono::FAR));
 }

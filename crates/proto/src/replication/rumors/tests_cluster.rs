@@ -184,12 +184,12 @@ impl Cluster {
                     s.rumors.handle_want(now, from, &ids, &mut s.budget, &mut find);
                 }
                 Message::Seen(ids) => s.rumors.handle_seen(&ids),
-                Message::Claims(claims) => {
-                    for claim in claims {
-                        if s.members.insert(claim.id, ()).is_none() {
-                            let started = self.news.iter().find(|n| n.0 == claim.id).unwrap().1;
-                            self.news_arrived.entry(claim.id).or_default().push(now.mono.since(started));
-                            s.rumors.put_claim(now, claim, &mut self.rng);
+                Message::Claims(statements) => {
+                    for statement in statements {
+                        if s.members.insert(statement.id, ()).is_none() {
+                            let started = self.news.iter().find(|n| n.0 == statement.id).unwrap().1;
+                            self.news_arrived.entry(statement.id).or_default().push(now.mono.since(started));
+                            s.rumors.put_statement(now, statement, &mut self.rng);
                         }
                     }
                 }
@@ -216,8 +216,8 @@ impl Cluster {
         self.news.push((id, self.now.mono));
         self.news_arrived.insert(id, vec![Duration::ZERO]);
         self.sites[site].members.insert(id, ());
-        let claim = Claim::plain(id, Incarnation(1), Liveness::Alive);
-        self.sites[site].rumors.put_claim(self.now, claim, &mut self.rng);
+        let statement = Statement::plain(id, Incarnation(1), Liveness::Alive);
+        self.sites[site].rumors.put_statement(self.now, statement, &mut self.rng);
     }
 
     fn run(&mut self, until: Duration) {
@@ -354,7 +354,7 @@ fn slow_sustained_load_stays_within_the_budget_and_arrives() {
 }
 
 #[test]
-fn slow_overload_delays_entries_but_not_claims() {
+fn slow_overload_delays_entries_but_not_statements() {
     let config = Config { bytes_per_second_max: 100_000, ..Config::lan() };
     let mut cluster = load(100, 0.05, 1500, 1, &config, 4);
     for i in 0..30u64 {

@@ -1,4 +1,4 @@
-//! The periodic gossip round, or *tick* (`R3`). It sends recent liveness claims and the IDs of recent records
+//! The periodic gossip round, or *tick* (`R3`). It sends recent liveness statements and the IDs of recent records
 //! to a few random peers. Each rumor is repeated for a limited number of rounds.
 
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Rumors {
         self.poll_round_targets(now, member_table, budget);
     }
 
-    /// Whether the rumors of this queue travel in pure rounds (`R9`). Claims and member records never do.
+    /// Whether the rumors of this queue travel in pure rounds (`R9`). Statements and member records never do.
     fn has_pure_rounds(&self, tree: usize) -> bool {
         tree == 1 && !self.gossip.flush
     }
@@ -77,7 +77,7 @@ impl Rumors {
     /// removes the rumor and returns `true`.
     fn goes_cold(&mut self, number: u64, rule: Rule, rng: &mut Rng) -> bool {
         let (pushed, exchanges) = (self.gossip.style == Style::Push, self.gossip.exchanges());
-        let Some(rumor) = self.hot.get_mut(number).filter(|rumor| !matches!(rumor.item, Item::Claim(_)))
+        let Some(rumor) = self.hot.get_mut(number).filter(|rumor| !matches!(rumor.item, Item::Statement(_)))
         else {
             return false;
         };
@@ -138,7 +138,7 @@ impl Rumors {
                 }
                 rumor.rounds += 1;
                 rumor.contacts = rumor.contacts.saturating_add(contacts);
-                let adaptive = !demers || matches!(rumor.item, Item::Claim(_));
+                let adaptive = !demers || matches!(rumor.item, Item::Statement(_));
                 if adaptive && rumor.rounds >= rounds {
                     self.hot.remove(number);
                 }

@@ -2,7 +2,7 @@
 
 use super::Found;
 use crate::algorithms::merkle::{FANOUT, bucket_range, child_digests};
-use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::member::{Liveness, MemberId, Statement};
 use crate::shared::member_table::{MemberHashes, MemberTable};
 use crate::shared::record::{Record, RecordHasher, RumorId};
 use crate::shared::replica::{Offer, Replica};
@@ -27,8 +27,8 @@ impl LiveMember {
     }
 
     fn offer(&self, member_table: &MemberTable) -> Option<Offer> {
-        let claim = Claim::plain(self.id, member_table.status(self.id)?.0, Liveness::Alive);
-        Some(Offer { id: self.rumor(member_table)?, large: false, claim: Some(claim), written: None })
+        let statement = Statement::plain(self.id, member_table.status(self.id)?.0, Liveness::Alive);
+        Some(Offer { id: self.rumor(member_table)?, large: false, statement: Some(statement), written: None })
     }
 }
 

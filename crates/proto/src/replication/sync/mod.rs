@@ -60,7 +60,7 @@ pub enum SyncAction {
     SessionEnded {
         tree: Tree,
         peer: MemberId,
-        /// The number of records and liveness claims exchanged, in both directions.
+        /// The number of records and liveness statements exchanged, in both directions.
         transferred: u64,
         /// `false` if all or part of the session was abandoned, because the peer rejected a request or timed
         /// out.
@@ -530,9 +530,9 @@ impl Reconciler {
         self.reannounced.add(now.mono, self.response_timeout(), from, newer);
     }
 
-    /// Counts a liveness claim from the session's peer as repair progress. Called only for claims that
+    /// Counts a liveness statement from the session's peer as repair progress. Called only for statements that
     /// changed the member table or needed a correction (`S6`).
-    pub fn handle_claim(&mut self, now: Now, from: MemberId) {
+    pub fn handle_statement(&mut self, now: Now, from: MemberId) {
         self.record_peer_activity(now, from);
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from) {
             session.transferred += 1;

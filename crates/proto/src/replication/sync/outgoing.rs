@@ -269,8 +269,8 @@ fn build_responses(id: RumorId, source: &mut RepairSource<'_>) -> Vec<Vec<Messag
         Found::Successor(record) => vec![Message::Record { hop: HOP_COLD, record }, busy()],
         Found::Offer(offer) => {
             let ihave = Message::IHave { repair: true, large: offer.large, ids: vec![offer.id] };
-            let claims = offer.claim.map(|claim| Message::Claims(vec![claim]));
-            [ihave].into_iter().chain(claims).collect()
+            let statements = offer.statement.map(|statement| Message::Claims(vec![statement]));
+            [ihave].into_iter().chain(statements).collect()
         }
     };
     found.into_iter().map(response).collect()

@@ -13,10 +13,10 @@
 use super::passes::ListScope;
 use crate::algorithms::merkle::{BUCKETS, LEVEL_MAX, differing, list_level};
 use crate::shared::config::{AntiEntropy, RepairRule};
-use crate::shared::member::Claim;
+use crate::shared::member::Statement;
 use crate::shared::record::{RumorId, Tree};
 use crate::shared::replica::{Offer, Replica, WRITTEN_SINCE};
-use crate::shared::wire::{CLAIMS_MAX, DiffItem, ListRange, ListTag, Message, WalkItem, claim_bytes};
+use crate::shared::wire::{DiffItem, ListRange, ListTag, Message, STATEMENTS_MAX, WalkItem, statement_bytes};
 use crate::time::Second;
 
 /// Maximum datagrams in the response to one request.
@@ -102,7 +102,7 @@ pub(super) fn walk(
 struct DatagramPayload {
     have: Vec<RumorId>,
     large: Vec<RumorId>,
-    claims: Vec<Claim>,
+    statements: Vec<Statement>,
     wants: Vec<RumorId>,
     acks: Vec<DiffItem>,
 }
@@ -110,11 +110,11 @@ struct DatagramPayload {
 impl DatagramPayload {
     fn bytes(&self) -> usize {
         let ids = |n: usize| if n > 0 { IDS_HEADER_BYTES + n * ID_BYTES } else { 0 };
-        let claims: usize = self.claims.iter().map(claim_bytes).sum();
+        let statements: usize = self.statements.iter().map(statement_bytes).sum();
         ids(self.have.len())
             + ids(self.large.len())
             + ids(self.wants.len())
-            + if claims > 0 { IDS_HEADER_BYTES + claims } else { 0 }
+            + if statements > 0 { IDS_HEADER_BYTES + statements } else { 0 }
             + DIFF_HEADER_BYTES
             + self.acks.len() * DIFF_ITEM_BYTES
     }
@@ -138,8 +138,8 @@ impl DatagramPayload {
                 messages.push(Message::IHave { repair: true, large, ids });
             }
         }
-        for claims in self.claims.chunks(CLAIMS_MAX) {
-            messages.push(Message::Claims(claims.to_vec()));
+        for statements in self.statements.chunks(STATEMENTS_MAX) {
+            messages.push(Message::Claims(statements.to_vec()));
         }
         let ids = admit(&self.wants);
         if !ids.is_empty() {
@@ -159,8 +159,11 @@ struct BucketDiff {
 
 impl BucketDiff {
     fn bytes(&self) -> usize {
-        let offers: usize =
-            self.offers.iter().map(|o| ID_BYTES + o.claim.as_ref().map_or(0, |c| claim_bytes(c) + 1)).sum();
+        let offers: usize = self
+            .offers
+            .iter()
+            .map(|o| ID_BYTES + o.statement.as_ref().map_or(0, |c| statement_bytes(c) + 1))
+            .sum();
         offers + self.wants.len() * ID_BYTES
     }
 }
@@ -304,7 +307,7 @@ fn tags_within(range: &ListRange, first: u16, last: u16) -> &[ListTag] {
 /// left for the next anti-entropy session.
 fn add_differences(payload: &mut DatagramPayload, found: BucketDiff, max_payload: usize) {
     for offer in found.offers {
-        let more = ID_BYTES + offer.claim.as_ref().map_or(0, |c| claim_bytes(c) + 1);
+        let more = ID_BYTES + offer.statement.as_ref().map_or(0, |c| statement_bytes(c) + 1);
         if payload.bytes() + more > max_payload {
             return;
         }
@@ -313,7 +316,7 @@ fn add_differences(payload: &mut DatagramPayload, found: BucketDiff, max_payload
         } else {
             payload.have.push(offer.id);
         }
-        payload.claims.extend(offer.claim);
+        payload.statements.extend(offer.statement);
     }
     for id in found.wants {
         if payload.bytes() + ID_BYTES > max_payload {

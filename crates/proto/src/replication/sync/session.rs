@@ -104,7 +104,7 @@ pub(super) struct Session {
     pub unsolicited: Vec<RumorId>,
     /// How many more buckets this session may exchange in full (`S8`).
     buckets_left: usize,
-    /// The number of records and liveness claims exchanged, in both directions.
+    /// The number of records and liveness statements exchanged, in both directions.
     pub transferred: u64,
     /// `false` once any request has been abandoned.
     pub uninterrupted: bool,

@@ -22,7 +22,7 @@ use setting::{Above, ValidRange, choices, options};
 
 pub use setting::{ConfigError, Setting};
 
-/// How records are gossiped (`gossip.style`). In every style, liveness claims are sent in full, and
+/// How records are gossiped (`gossip.style`). In every style, liveness statements are sent in full, and
 /// anti-entropy repairs what gossip misses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Style {
@@ -196,7 +196,7 @@ options! {
         /// `probe_rounds` direct pings and all (`probe_rounds` - 1) x `relays` relayed pings are lost.
         pub relays: usize = 3 => in 1..=16,
         // Each member starts the timeout when it learns of the suspicion. It waits `patience` if there are
-        // enough `accusers` or a claim of death, and twice as long otherwise. A suspicion with one accuser is
+        // enough `accusers` or a statement of death, and twice as long otherwise. A suspicion with one accuser is
         // gossiped again after `patience`. All members know of a crash about `patience` after the first
         // suspicion.
         /// How long a suspect has to respond before it is declared dead, doubled while only one member
@@ -371,7 +371,7 @@ options! {
     pub struct Config {
         /// The cluster's label. Datagrams and streams with a different label are dropped.
         pub label: String = String::new(),
-        /// Replication of records and claims.
+        /// Replication of records and liveness statements.
         pub gossip: GossipOptions = GossipOptions::lan(),
         /// Failure detection.
         pub detector: Detector = Detector::lan(),

@@ -1,4 +1,4 @@
-//! Merges member records and claims into the member table (`docs/protocol/spreading.md#records`).
+//! Merges member records and statements into the member table (`docs/protocol/spreading.md#records`).
 //!
 //! The Merkle tree covers only live members, so its root does not depend on who declared a death, or on when
 //! dead members are forgotten.

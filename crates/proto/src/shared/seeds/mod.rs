@@ -471,27 +471,27 @@ impl Seeds {
         self.least_recently_tried(if of_seeds { seeds } else { met }, rng)
     }
 
-    /// Filters `all` down to the addresses without a live member, which this module calls *unclaimed*.
-    fn filter_unclaimed<'a>(
+    /// Filters `all` down to the addresses without a live member, which this module calls *unoccupied*.
+    fn filter_unoccupied<'a>(
         &self,
         all: impl Iterator<Item = &'a SeedAddress>,
         member_table: &MemberTable,
     ) -> Vec<&'a SeedAddress> {
         let is_live = |t: &&SeedAddress| t.answered_by.is_some_and(|id| member_table.is_live(id));
-        let mut unclaimed: Vec<&SeedAddress> = all.filter(|t| !is_live(t)).collect();
-        if !unclaimed.is_empty() {
+        let mut unoccupied: Vec<&SeedAddress> = all.filter(|t| !is_live(t)).collect();
+        if !unoccupied.is_empty() {
             let held = live_addresses(member_table);
-            unclaimed.retain(|t| !held.contains(&t.address));
+            unoccupied.retain(|t| !held.contains(&t.address));
         }
-        unclaimed
+        unoccupied
     }
 
     /// The addresses of the first `count` seeds that have no live member.
-    pub fn unclaimed_seed_addresses(&self, member_table: &MemberTable, count: usize) -> Vec<SocketAddr> {
+    pub fn unoccupied_seed_addresses(&self, member_table: &MemberTable, count: usize) -> Vec<SocketAddr> {
         let me = member_table.me().address();
         let targets = self.hosts.iter().take(count).flat_map(|h| &h.targets);
-        let unclaimed = self.filter_unclaimed(targets.filter(|t| !self.is_mine(me, t)), member_table);
-        unclaimed.into_iter().map(|t| t.address).collect()
+        let unoccupied = self.filter_unoccupied(targets.filter(|t| !self.is_mine(me, t)), member_table);
+        unoccupied.into_iter().map(|t| t.address).collect()
     }
 
     /// The addresses of the first `count` seeds that have no live member. If this member is alone, all addresses,
@@ -500,7 +500,7 @@ impl Seeds {
         if member_table.live_count() == 1 {
             self.other_addresses(member_table.me().address()).map(|t| t.address).collect()
         } else {
-            self.unclaimed_seed_addresses(member_table, count)
+            self.unoccupied_seed_addresses(member_table, count)
         }
     }
 
@@ -522,31 +522,31 @@ impl Seeds {
 
     /// Picks the least recently tried address without a live member. Prefers seeds that have had no HELLO
     /// since `since`.
-    pub fn pick_unclaimed(
+    pub fn pick_unoccupied(
         &self,
         member_table: &MemberTable,
         since: Mono,
         rng: &mut Rng,
     ) -> Option<SocketAddr> {
         let me = member_table.me().address();
-        let mut new = self.filter_unclaimed(self.seed_addresses(me), member_table);
+        let mut new = self.filter_unoccupied(self.seed_addresses(me), member_table);
         new.retain(|t| self.is_untried(t, since));
         self.least_recently_tried(
-            if new.is_empty() { self.filter_unclaimed(self.other_addresses(me), member_table) } else { new },
+            if new.is_empty() { self.filter_unoccupied(self.other_addresses(me), member_table) } else { new },
             rng,
         )
     }
 
     /// Whether any address without a live member, other than `except`, has had no HELLO since `since`.
-    pub fn has_untried_unclaimed(
+    pub fn has_untried_unoccupied(
         &self,
         member_table: &MemberTable,
         since: Mono,
         except: Option<SocketAddr>,
     ) -> bool {
-        let unclaimed =
-            self.filter_unclaimed(self.other_addresses(member_table.me().address()), member_table);
-        unclaimed.iter().any(|t| self.is_untried(t, since) && Some(t.address) != except)
+        let unoccupied =
+            self.filter_unoccupied(self.other_addresses(member_table.me().address()), member_table);
+        unoccupied.iter().any(|t| self.is_untried(t, since) && Some(t.address) != except)
     }
 
     /// Records that a HELLO was sent to `address`. Returns whether the address is a seed that has ignored all

@@ -28,7 +28,7 @@ pub enum Sighting<'a> {
     PortOwner(SocketAddr),
     Member(SocketAddr),
     /// An address without a live member.
-    Unclaimed(SocketAddr),
+    Unoccupied(SocketAddr),
     /// A name for which DNS has no address.
     Unlisted(&'a str),
     /// A name whose lookup failed.
@@ -55,7 +55,7 @@ impl Seeds {
         let addresses = peers.into_iter().filter_map(|(address, peer)| match peer {
             Some(id) if self.is_port_owner(id, member_table) => Some(Sighting::PortOwner(address)),
             Some(id) => seen.insert(id).then_some(Sighting::Member(address)),
-            None => Some(Sighting::Unclaimed(address)),
+            None => Some(Sighting::Unoccupied(address)),
         });
         let names = self.hosts.iter().filter(|host| host.unresolved).map(|host| {
             if host.vacant { Sighting::Unlisted(&host.name) } else { Sighting::Unresolved(&host.name) }

@@ -7,7 +7,7 @@ use super::count::kind_name;
 use super::message::*;
 use super::parts::put_record;
 use crate::shared::entry::VALUE_BYTES_CEILING;
-use crate::shared::member::{Claim, MemberId};
+use crate::shared::member::{MemberId, Statement};
 use crate::shared::record::{Record, Tree};
 
 /// Maximum number of messages in one datagram or frame, including messages of unknown kinds.
@@ -110,9 +110,9 @@ pub fn message_bytes(message: &Message) -> usize {
     Framing::Datagram.head_bytes() + body_bytes(message)
 }
 
-/// The encoded size of a liveness claim, in bytes.
-pub fn claim_bytes(claim: &Claim) -> usize {
-    claim.bytes()
+/// The encoded size of a liveness statement, in bytes.
+pub fn statement_bytes(statement: &Statement) -> usize {
+    statement.bytes()
 }
 
 /// The size in a datagram of the RECORD message that carries `record`, in bytes.

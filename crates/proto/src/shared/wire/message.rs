@@ -17,7 +17,7 @@ use super::recovery::{Directories, ForcedTerm, QuorumReport, SavedTerm, VoterRec
 use super::writes::{KeyVersion, LogId, LogReport, WANTED_WRITES_MAX, WriteList};
 use crate::shared::entry::{Entry, Version};
 use crate::shared::history::Births;
-use crate::shared::member::{Claim, Member, MemberId};
+use crate::shared::member::{Member, MemberId, Statement};
 use crate::shared::record::{Record, RecordHasher, RumorId, Tree};
 use crate::time::{Second, Stamp};
 
@@ -34,8 +34,8 @@ pub const HOP_COLD: u8 = 255;
 /// Minimum size of a join request (HELLO), including kind and length. The request is padded with zeros so
 /// that no response to an unknown sender is larger than the request (`J6`).
 pub const HELLO_BYTES: usize = 96;
-/// Maximum number of liveness claims in one CLAIMS message.
-pub const CLAIMS_MAX: usize = 255;
+/// Maximum number of liveness statements in one CLAIMS message.
+pub const STATEMENTS_MAX: usize = 255;
 /// Maximum number of peers that a WELCOME message suggests to a joining member for downloading the state.
 pub const WELCOME_PEERS_MAX: usize = 6;
 /// Maximum number of queries that a leaving member can list in its LEAVING message, to say that it will still
@@ -307,8 +307,8 @@ pub struct Page {
     /// Whether this is the last page.
     pub last: bool,
     pub records: PageRecords,
-    /// In a page of members: the liveness claims about members that the sender knows to be suspected.
-    pub claims: Vec<Claim>,
+    /// In a page of members: the liveness statements about members that the sender knows to be suspected.
+    pub statements: Vec<Statement>,
 }
 
 /// The outcome of a query on one responder.
@@ -376,8 +376,9 @@ messages! {
             /// The sequence number of the PING_VIA.
             seq: u32,
         },
-        /// Gossips the liveness of members. 4 B, plus about 11 B for each claim and 10 B for each accuser.
-        6 "claims" Claims(claims: Vec<Claim> as U8<CLAIMS_MAX>),
+        /// Gossips the liveness of members. The name is unrelated to `cluster.claim`. 4 B, plus about 11 B for each
+        /// statement and 10 B for each accuser.
+        6 "claims" Claims(statements: Vec<Statement> as U8<STATEMENTS_MAX>),
         /// Sends a member record or an entry. 5 B and the record.
         7 "record" Record {
             /// How many times the record has been forwarded, or a special value such as [`HOP_COLD`].

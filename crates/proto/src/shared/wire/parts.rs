@@ -1,4 +1,4 @@
-//! Encodings of the types inside messages: IDs, records, claims and Merkle tree nodes.
+//! Encodings of the types inside messages: IDs, records, statements and Merkle tree nodes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::forms::name_is_valid;
 use super::message::*;
 use crate::shared::entry::{Entry, EntryRef, KEY_BYTES_MAX, VALUE_BYTES_CEILING, Version};
 use crate::shared::member::{
-    Accuser, Claim, Generation, Incarnation, Liveness, Member, MemberId, Profile, TAGS_BYTES_MAX, Tags,
+    Accuser, Generation, Incarnation, Liveness, Member, MemberId, Profile, Statement, TAGS_BYTES_MAX, Tags,
     tags_bytes,
 };
 use crate::shared::record::{Record, RumorId, Tree};
@@ -38,7 +38,7 @@ layout! {
         tags: Tags as TagList,
     } if name_is_valid(name) => Name;
     struct Member { profile: Arc<Profile>, incarnation: Incarnation, liveness: Liveness }
-        // A member record never has the status dead. Only a liveness claim can declare a member dead.
+        // A member record never has the status dead. Only a liveness statement can declare a member dead.
         if *liveness != Liveness::Dead => Liveness;
     struct EntryRef<'a> {
         key: &'a [u8] as Varint<KEY_BYTES_MAX>,
@@ -162,7 +162,7 @@ impl Field<'_> for Record {
 }
 
 /// `tree: Tree, from: u64, next: u64, last: bool`, the number of records as a varint, and the records without
-/// their types. A page of members then has its claims, also with a varint count.
+/// their types. A page of members then has its statements, also with a varint count.
 impl Field<'_> for Page {
     fn put(&self, out: &mut impl Sink) {
         self.tree.put(out);
@@ -170,40 +170,40 @@ impl Field<'_> for Page {
         self.last.put(out);
         self.records.put(out);
         if self.tree == Tree::Members {
-            <Varint>::put(&self.claims, out);
+            <Varint>::put(&self.statements, out);
         }
     }
     fn read(r: &mut Reader<'_>) -> Decode<Page> {
         let (tree, (from, next), last) = (Tree::read(r)?, Field::read(r)?, r.bool()?);
         let records = PageRecords::read(tree, r)?;
-        let claims = if tree == Tree::Members { <Varint>::read(r)? } else { Vec::new() };
-        Ok(Page { tree, from, next, last, records, claims })
+        let statements = if tree == Tree::Members { <Varint>::read(r)? } else { Vec::new() };
+        Ok(Page { tree, from, next, last, records, statements })
     }
     fn check(&self, limits: &Limits) -> Decode<()> {
         self.records.check(self.tree, limits)?;
-        must(self.tree == Tree::Members || self.claims.is_empty(), DecodeError::Claim)?;
-        <Varint>::check(&self.claims, limits)
+        must(self.tree == Tree::Members || self.statements.is_empty(), DecodeError::Statement)?;
+        <Varint>::check(&self.statements, limits)
     }
 }
 
 /// A byte with the liveness in bits 0-3 and the number of accusers in bits 4-7, then
 /// `id: MemberId, incarnation: Incarnation` and the accusers.
-impl Field<'_> for Claim {
+impl Field<'_> for Statement {
     fn put(&self, out: &mut impl Sink) {
         out.u8(self.liveness as u8 | (self.accusers.len() as u8) << 4);
         self.id.put(out);
         self.incarnation.put(out);
         self.accusers.iter().for_each(|accuser| accuser.put(out));
     }
-    fn read(r: &mut Reader<'_>) -> Decode<Claim> {
+    fn read(r: &mut Reader<'_>) -> Decode<Statement> {
         let head = r.u8()?;
         let liveness = Liveness::read_fields(head & 15, r)?.ok_or(DecodeError::Enumeration)?;
         let (id, incarnation) = (Field::read(r)?, Field::read(r)?);
         let accusers = (0..head >> 4).map(|_| Field::read(r)).collect::<Decode<_>>()?;
-        Ok(Claim { id, incarnation, liveness, accusers })
+        Ok(Statement { id, incarnation, liveness, accusers })
     }
-    /// Checks that the claim names the right number of accusing members: none if alive, one or two distinct
-    /// ones if suspect, and one if dead. A claim that a member has left names none, or the member that
+    /// Checks that the statement names the right number of accusing members: none if alive, one or two distinct
+    /// ones if suspect, and one if dead. A statement that a member has left names none, or the member that
     /// reports it (`S6`).
     fn check(&self, limits: &Limits) -> Decode<()> {
         let holds = match (self.liveness, self.accusers.as_slice()) {
@@ -212,7 +212,7 @@ impl Field<'_> for Claim {
             (Liveness::Suspect, [a, b]) => a.id != b.id,
             _ => false,
         };
-        must(holds, DecodeError::Claim)?;
+        must(holds, DecodeError::Statement)?;
         self.id.check(limits)?;
         self.accusers.iter().try_for_each(|accuser| accuser.check(limits))
     }

@@ -187,8 +187,8 @@ impl Store {
     /// Builds a PAGE message of up to `bytes_max` bytes, starting at the key hash `from`. The first entry is
     /// included even if it exceeds the limit.
     pub fn page(&self, from: u64, bytes_max: usize) -> Page {
-        let (records, claims) = (PageRecords::default(), Vec::new());
-        let mut page = Page { tree: Tree::Entries, from, next: from, last: true, records, claims };
+        let (records, statements) = (PageRecords::default(), Vec::new());
+        let mut page = Page { tree: Tree::Entries, from, next: from, last: true, records, statements };
         let mut bytes_left = bytes_max.saturating_sub(PAGE_OVERHEAD_BYTES);
         for row in self.pages.range(from, u64::MAX) {
             let bytes = row.bytes() + RECORD_OVERHEAD_BYTES;

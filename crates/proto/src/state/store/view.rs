@@ -79,6 +79,6 @@ impl Replica for View<'_> {
         let Some(row) = same.or_else(|| self.rows(tag.bucket, tag.tag).find(has_replaced)) else { return };
         let id = RumorId { bucket: tag.bucket, tag: row.tag };
         let written = Some(row.version.stamp.second());
-        take(Offer { id, large: row.bytes() > self.datagram_entry_bytes_max, claim: None, written });
+        take(Offer { id, large: row.bytes() > self.datagram_entry_bytes_max, statement: None, written });
     }
 }

@@ -138,7 +138,7 @@ fn parts_count_only_beside_the_head_of_their_process() {
     let mut began = None;
     let head = |row: &Write| if let Write::Coverage(head) = row { Some(head.rows.began) } else { None };
     server.store.read(|rows| began = rows.iter().find_map(head).or(began)).unwrap();
-    assert_eq!(began, Some(Second(u32::MAX)), "the head alone must claim to know no delete");
+    assert_eq!(began, Some(Second(u32::MAX)), "the head alone must say that it knows no delete");
     // A compaction on a full disk writes this head.
     server.store.write(&[Write::Coverage(SavedCoverage::default())]).unwrap();
     assert_eq!(server.saved().0, 0);

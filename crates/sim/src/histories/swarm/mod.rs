@@ -24,7 +24,7 @@ pub use draw::draw;
 pub use shrink::shrink;
 
 /// After the last fault every view is full and every root equal within this. Two islands that are too small
-/// to hold a dead claim about each other contact a seed each 5 s with probability 1/4 (`J4`): 22 tries fail
+/// to hold a dead statement about each other contact a seed each 5 s with probability 1/4 (`J4`): 22 tries fail
 /// once in 600.
 pub const WHOLE_WITHIN: Duration = Duration::from_secs(120);
 /// For this long afterwards nothing may change any more.

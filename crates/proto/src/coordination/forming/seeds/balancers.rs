@@ -68,7 +68,7 @@ impl Forming {
         let shared = shared_seeds(&view);
         let mut addresses = Vec::from_iter(shared.iter().copied());
         if is_alone {
-            let silent = view.seeds.unclaimed_seed_addresses(view.member_table, usize::MAX);
+            let silent = view.seeds.unoccupied_seed_addresses(view.member_table, usize::MAX);
             addresses.extend(silent.into_iter().filter(|at| is_remote(&view, *at) && !shared.contains(at)));
         }
         addresses.retain(|at| !view.observed.is_other_cluster_at(now, *at));

@@ -100,7 +100,7 @@ impl Forming {
     /// [`Forming::resume_calls`].
     pub(in crate::coordination::forming) fn call_seeds(&mut self, cx: &mut Context<'_>) {
         let (now, view) = (cx.now.mono, cx.view);
-        let mut vacant = view.seeds.unclaimed_seed_addresses(view.member_table, usize::MAX);
+        let mut vacant = view.seeds.unoccupied_seed_addresses(view.member_table, usize::MAX);
         vacant.retain(|at| !view.observed.is_other_cluster_at(now, *at));
         self.called_at = (!vacant.is_empty()).then_some(now);
         for _ in 0..vacant.len().min(VACANT_SEEDS_PER_CALL_MAX) {

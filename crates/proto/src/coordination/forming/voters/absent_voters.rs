@@ -11,7 +11,7 @@ use hearsay_locks::types::{LockRule, Presence, VOTERS_MAX};
 
 use super::resumption::uses_directories;
 use crate::coordination::forming::{Action, Context, Forming, View};
-use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::member::{Liveness, MemberId, Statement};
 use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{Message, ProcessRecord, VoterRecord};
 use crate::time::Mono;
@@ -226,7 +226,7 @@ impl Forming {
     fn remove_voter(&mut self, cx: &mut Context<'_>, id: MemberId) {
         match cx.view.member_table.status(id) {
             Some((incarnation, Liveness::Dead)) => {
-                cx.actions.push(Action::Merge(Claim::plain(id, incarnation, Liveness::Left)));
+                cx.actions.push(Action::Merge(Statement::plain(id, incarnation, Liveness::Left)));
             }
             Some(_) => {}
             None => {

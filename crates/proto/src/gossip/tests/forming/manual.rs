@@ -27,7 +27,7 @@ impl World {
         self.power_off(&SEEDS);
         for id in ids {
             self.command(witness, |g, now| {
-                g.merge_status(now, &Claim::plain(id, Incarnation(9), Liveness::Left))
+                g.merge_status(now, &Statement::plain(id, Incarnation(9), Liveness::Left))
             });
         }
     }

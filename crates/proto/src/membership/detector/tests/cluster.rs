@@ -1,4 +1,4 @@
-//! Runs many detectors on a lossy network with idealised gossip: each claim reaches all members after 20 to
+//! Runs many detectors on a lossy network with idealised gossip: each statement reaches all members after 20 to
 //! 220 ms. These tests check that the rules work together; `crates/sim` measures the whole protocol.
 
 use hearsay_base::testing::{Network, Step};
@@ -8,7 +8,7 @@ use super::*;
 enum Wire {
     Message(Message),
     Beat(Beat),
-    Rumor(Claim),
+    Rumor(Statement),
 }
 
 struct Peer {
@@ -87,9 +87,9 @@ impl Cluster {
         self.network.send(self.now.mono + delay, (from, to, wire));
     }
 
-    fn spread(&mut self, from: MemberId, claim: &Claim) {
+    fn spread(&mut self, from: MemberId, statement: &Statement) {
         let others: Vec<MemberId> = self.members.keys().copied().filter(|&m| m != from).collect();
-        others.into_iter().for_each(|to| self.post(from, to, Wire::Rumor(claim.clone())));
+        others.into_iter().for_each(|to| self.post(from, to, Wire::Rumor(statement.clone())));
     }
 
     fn with<T>(&mut self, me: MemberId, act: impl FnOnce(&mut Peer, Now, &mut Rng) -> T) -> Option<T> {
@@ -100,15 +100,15 @@ impl Cluster {
         Some(out)
     }
 
-    fn receive_claim(&mut self, me: MemberId, claim: &Claim) {
-        if claim.id == me {
+    fn receive_statement(&mut self, me: MemberId, statement: &Statement) {
+        if statement.id == me {
             let alive = self.with(me, |m, now, _| {
                 let mine = m.member_table.me().incarnation;
-                if claim.liveness == Liveness::Alive || claim.incarnation < mine {
+                if statement.liveness == Liveness::Alive || statement.incarnation < mine {
                     return None;
                 }
-                m.member_table.update_me(now.mono, |r| r.incarnation = claim.incarnation.next());
-                Some(Claim::plain(me, claim.incarnation.next(), Liveness::Alive))
+                m.member_table.update_me(now.mono, |r| r.incarnation = statement.incarnation.next());
+                Some(Statement::plain(me, statement.incarnation.next(), Liveness::Alive))
             });
             if let Some(Some(alive)) = alive {
                 self.spread(me, &alive);
@@ -116,32 +116,42 @@ impl Cluster {
             return;
         }
         let hot = self.with(me, |m, now, rng| {
-            let (known, liveness) = m.member_table.status(claim.id)?;
-            match claim.liveness {
-                Liveness::Suspect if liveness.is_live() && claim.incarnation >= known => {
-                    if m.d.handle_suspicion(now, claim, &m.member_table, rng) == SuspicionOutcome::Unchanged {
+            let (known, liveness) = m.member_table.status(statement.id)?;
+            match statement.liveness {
+                Liveness::Suspect if liveness.is_live() && statement.incarnation >= known => {
+                    if m.d.handle_suspicion(now, statement, &m.member_table, rng)
+                        == SuspicionOutcome::Unchanged
+                    {
                         return None;
                     }
-                    let hot = m.d.claim_of(claim.id);
-                    let _ =
-                        m.member_table.merge_status(now.mono, claim.id, claim.incarnation, Liveness::Suspect);
-                    m.d.handle_member(now, claim.id, &m.member_table, rng);
+                    let hot = m.d.statement_of(statement.id);
+                    let _ = m.member_table.merge_status(
+                        now.mono,
+                        statement.id,
+                        statement.incarnation,
+                        Liveness::Suspect,
+                    );
+                    m.d.handle_member(now, statement.id, &m.member_table, rng);
                     hot
                 }
                 Liveness::Dead if liveness.is_live() => {
-                    m.d.handle_death_report(now, claim, &m.member_table);
+                    m.d.handle_death_report(now, statement, &m.member_table);
                     None
                 }
                 Liveness::Alive => {
-                    let _ =
-                        m.member_table.merge_status(now.mono, claim.id, claim.incarnation, Liveness::Alive);
-                    m.d.handle_member(now, claim.id, &m.member_table, rng);
+                    let _ = m.member_table.merge_status(
+                        now.mono,
+                        statement.id,
+                        statement.incarnation,
+                        Liveness::Alive,
+                    );
+                    m.d.handle_member(now, statement.id, &m.member_table, rng);
                     None
                 }
                 _ => None,
             }
         });
-        // Only accusers gossip the claim, because idealised gossip needs no forwarding.
+        // Only accusers gossip the statement, because idealised gossip needs no forwarding.
         if let Some(Some(hot)) = hot
             && hot.accusers.iter().any(|a| a.id == me)
         {
@@ -151,7 +161,7 @@ impl Cluster {
 
     fn take(&mut self, from: MemberId, me: MemberId, wire: Wire) {
         match wire {
-            Wire::Rumor(claim) => self.receive_claim(me, &claim),
+            Wire::Rumor(statement) => self.receive_statement(me, &statement),
             Wire::Beat(beat) => {
                 let watched = self.with(me, |m, now, _| {
                     m.d.handle_sender_alive(now, from);
@@ -163,8 +173,8 @@ impl Cluster {
                     self.post(me, from, Wire::Message(ack));
                 }
             }
-            Wire::Message(Message::Claims(claims)) => {
-                claims.iter().for_each(|c| self.receive_claim(me, c));
+            Wire::Message(Message::Claims(statements)) => {
+                statements.iter().for_each(|c| self.receive_statement(me, c));
             }
             Wire::Message(message) => {
                 self.with(me, |m, now, _| {
@@ -200,20 +210,20 @@ impl Cluster {
                 DetectorAction::AccuseNewcomer { .. } => panic!("no connection is refused here"),
                 DetectorAction::Accuse { id, phi } => {
                     self.accusations.push((self.now.mono, id));
-                    let claim = self.with(me, |m, _, _| Claim {
+                    let statement = self.with(me, |m, _, _| Statement {
                         id,
                         incarnation: m.member_table.status(id).map_or(Incarnation(0), |l| l.0),
                         liveness: Liveness::Suspect,
                         accusers: vec![Accuser::new(me, phi)],
                     });
-                    if let Some(claim) = claim {
-                        self.receive_claim(me, &claim);
-                        self.post(me, id, Wire::Message(Message::Claims(vec![claim])));
+                    if let Some(statement) = statement {
+                        self.receive_statement(me, &statement);
+                        self.post(me, id, Wire::Message(Message::Claims(vec![statement])));
                     }
                 }
                 DetectorAction::Remind { id } => {
-                    if let Some(claim) = self.members[&me].d.claim_of(id) {
-                        self.spread(me, &claim);
+                    if let Some(statement) = self.members[&me].d.statement_of(id) {
+                        self.spread(me, &statement);
                     }
                 }
                 DetectorAction::Declare { id } | DetectorAction::DeclareIsolated { id } => {
@@ -226,7 +236,7 @@ impl Cluster {
                         self.members[&me].member_table.status(id).map_or(Incarnation(0), |l| l.0);
                     if matches!(action, DetectorAction::Declare { .. }) {
                         let accusers = vec![Accuser::new(me, 0.0)];
-                        self.spread(me, &Claim { id, incarnation, liveness: Liveness::Dead, accusers });
+                        self.spread(me, &Statement { id, incarnation, liveness: Liveness::Dead, accusers });
                     }
                 }
                 DetectorAction::UndoIsolated { id } => {

@@ -14,7 +14,12 @@ fn quiet(n: u64) -> (World, u64) {
 
 fn witnessed(w: &mut World, x: u64, witnesses: &[u64]) -> SuspicionOutcome {
     let accusers = witnesses.iter().map(|&a| Accuser::witness(id(a))).collect();
-    w.receive_claim(&Claim { id: id(x), incarnation: Incarnation(0), liveness: Liveness::Suspect, accusers })
+    w.receive_statement(&Statement {
+        id: id(x),
+        incarnation: Incarnation(0),
+        liveness: Liveness::Suspect,
+        accusers,
+    })
 }
 
 fn declared(w: &mut World, x: u64) -> Duration {

@@ -467,7 +467,7 @@ fn j4_revival_triggers_one_contact_to_a_dead_member_within_a_second() {
     let from = w.log.len();
     (0..3).for_each(|_| w.d.handle_revival(w.now, &mut w.rng));
     w.run(MS(490));
-    assert_eq!(dead_contacts(&w, from), 0, "most come back by claims meanwhile");
+    assert_eq!(dead_contacts(&w, from), 0, "most come back by statements meanwhile");
     w.run(MS(520));
     assert_eq!(dead_contacts(&w, from), 1);
     // Without dead members, a revival triggers no contact.

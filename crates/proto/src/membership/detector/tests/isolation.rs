@@ -107,7 +107,7 @@ fn d14_a_survivor_keeps_the_evidence_of_exits() {
         let exited = (2..=12 - lost_hosts).map(id);
         for peer in exited.clone() {
             let accusers = vec![Accuser::witness(id(1))];
-            w.receive_claim(&Claim {
+            w.receive_statement(&Statement {
                 id: peer,
                 incarnation: Incarnation(0),
                 liveness: Liveness::Suspect,

@@ -133,30 +133,38 @@ impl World {
 
     pub fn suspect(&mut self, n: u64, incarnation: u64, accusers: &[u64]) -> SuspicionOutcome {
         let accusers = accusers.iter().map(|&a| Accuser::new(id(a), a as f64)).collect();
-        let claim =
-            Claim { id: id(n), incarnation: Incarnation(incarnation), liveness: Liveness::Suspect, accusers };
-        self.receive_claim(&claim)
+        let statement = Statement {
+            id: id(n),
+            incarnation: Incarnation(incarnation),
+            liveness: Liveness::Suspect,
+            accusers,
+        };
+        self.receive_statement(&statement)
     }
 
-    fn receive_claim(&mut self, claim: &Claim) -> SuspicionOutcome {
-        let news = self.d.handle_suspicion(self.now, claim, &self.member_table, &mut self.rng);
+    fn receive_statement(&mut self, statement: &Statement) -> SuspicionOutcome {
+        let news = self.d.handle_suspicion(self.now, statement, &self.member_table, &mut self.rng);
         if news != SuspicionOutcome::Unchanged {
-            let _ =
-                self.member_table.merge_status(self.now.mono, claim.id, claim.incarnation, Liveness::Suspect);
-            self.changed(claim.id);
+            let _ = self.member_table.merge_status(
+                self.now.mono,
+                statement.id,
+                statement.incarnation,
+                Liveness::Suspect,
+            );
+            self.changed(statement.id);
         }
         self.drain();
         news
     }
 
     pub fn report_dead(&mut self, n: u64, incarnation: u64, by: u64) -> DeathReportOutcome {
-        let claim = Claim {
+        let statement = Statement {
             id: id(n),
             incarnation: Incarnation(incarnation),
             liveness: Liveness::Dead,
             accusers: vec![Accuser::new(id(by), 0.0)],
         };
-        let news = self.d.handle_death_report(self.now, &claim, &self.member_table);
+        let news = self.d.handle_death_report(self.now, &statement, &self.member_table);
         self.drain();
         news
     }
@@ -201,12 +209,22 @@ impl World {
                 DetectorAction::Accuse { id, phi } => {
                     let Some((incarnation, _)) = self.member_table.status(id) else { continue };
                     let accusers = vec![Accuser::new(self.member_table.my_id(), phi)];
-                    self.receive_claim(&Claim { id, incarnation, liveness: Liveness::Suspect, accusers });
+                    self.receive_statement(&Statement {
+                        id,
+                        incarnation,
+                        liveness: Liveness::Suspect,
+                        accusers,
+                    });
                 }
                 DetectorAction::AccuseNewcomer { id } => {
                     let Some((incarnation, _)) = self.member_table.status(id) else { continue };
                     let accusers = vec![Accuser::refused(self.member_table.my_id())];
-                    self.receive_claim(&Claim { id, incarnation, liveness: Liveness::Suspect, accusers });
+                    self.receive_statement(&Statement {
+                        id,
+                        incarnation,
+                        liveness: Liveness::Suspect,
+                        accusers,
+                    });
                 }
                 DetectorAction::Declare { id } | DetectorAction::DeclareIsolated { id } => {
                     self.set(id, Liveness::Dead)
@@ -343,7 +361,7 @@ pub(super) fn is_via(action: &DetectorAction, peer: MemberId) -> bool {
     matches!(action, DetectorAction::Send { message: Message::PingVia { target, .. }, .. } if *target == peer)
 }
 
-pub(super) fn is_claims(action: &DetectorAction, peer: MemberId) -> bool {
+pub(super) fn is_statements(action: &DetectorAction, peer: MemberId) -> bool {
     matches!(action, DetectorAction::Send { to, message: Message::Claims(_) } if *to == peer)
 }
 

@@ -25,7 +25,7 @@ fn refuse(w: &mut World, n: u64, took: Duration) {
 
 fn accuse(w: &mut World, accuser: Accuser) {
     let accusers = vec![accuser];
-    w.receive_claim(&Claim {
+    w.receive_statement(&Statement {
         id: id(NEW),
         incarnation: Incarnation(0),
         liveness: Liveness::Suspect,
@@ -110,7 +110,7 @@ fn d21_reported_refusal_leaves_only_a_newcomer_one_round_to_refute() {
     let mut w = joined(100);
     w.suspect(NEW, 0, &[7, 8]);
     accuse(&mut w, Accuser::refused(id(9)));
-    assert!(w.d.claim_of(id(NEW)).unwrap().accusers.contains(&Accuser::refused(id(9))));
+    assert!(w.d.statement_of(id(NEW)).unwrap().accusers.contains(&Accuser::refused(id(9))));
     assert!(declared(&mut w) <= MS(110));
 
     let mut w = joined(100);
@@ -166,8 +166,8 @@ fn d21_late_evidence_needs_two_witnesses_of_one_incarnation() {
     let mut w = joined(100);
     let mut record = |accuser, incarnation| {
         let (incarnation, accusers) = (Incarnation(incarnation), vec![accuser]);
-        let claim = Claim { id: id(NEW), incarnation, liveness: Liveness::Suspect, accusers };
-        w.d.record_witnesses(w.now.mono, &claim).map(|exit| (exit.liveness, exit.accusers.len()))
+        let statement = Statement { id: id(NEW), incarnation, liveness: Liveness::Suspect, accusers };
+        w.d.record_witnesses(w.now.mono, &statement).map(|exit| (exit.liveness, exit.accusers.len()))
     };
     let too_few = [(Accuser::witness(id(1)), 0), (Accuser::refused(id(2)), 0), (Accuser::witness(id(3)), 1)];
     for (accuser, incarnation) in too_few.into_iter().cycle().take(6) {

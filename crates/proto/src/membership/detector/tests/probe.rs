@@ -61,7 +61,7 @@ fn d5_probe_stops_on_an_ack_a_beat_or_a_newer_incarnation() {
 }
 
 #[test]
-fn d5_probe_of_a_suspect_carries_the_claim_and_ignores_beats() {
+fn d5_probe_of_a_suspect_carries_the_statement_and_ignores_beats() {
     let mut w = World::started(100);
     w.run(MS(10_000));
     let x = (2..=100).find(|&p| !w.partners().contains(&id(p))).unwrap();
@@ -74,16 +74,16 @@ fn d5_probe_of_a_suspect_carries_the_claim_and_ignores_beats() {
     w.run(MS(460));
     assert_eq!(w.logged(0, |a| is_accuse(a, id(x))).len(), 1);
     let sent: Vec<&DetectorAction> =
-        w.log.iter().map(|(_, a)| a).filter(|a| is_ping(a, id(x)) || is_claims(a, id(x))).collect();
+        w.log.iter().map(|(_, a)| a).filter(|a| is_ping(a, id(x)) || is_statements(a, id(x))).collect();
     for pair in sent[..10].chunks(2) {
-        let DetectorAction::Send { message: Message::Claims(claims), .. } = pair[0] else {
+        let DetectorAction::Send { message: Message::Claims(statements), .. } = pair[0] else {
             panic!("{pair:?}")
         };
-        assert_eq!((claims[0].id, claims[0].liveness), (id(x), Liveness::Suspect));
-        assert_eq!(claims[0].accusers[0].id, id(7));
+        assert_eq!((statements[0].id, statements[0].liveness), (id(x), Liveness::Suspect));
+        assert_eq!(statements[0].accusers[0].id, id(7));
         assert!(is_ping(pair[1], id(x)));
     }
-    assert_eq!(w.d.claim_of(id(x)).unwrap().accusers.len(), 2, "I am the second accuser");
+    assert_eq!(w.d.statement_of(id(x)).unwrap().accusers.len(), 2, "I am the second accuser");
 }
 
 #[test]

@@ -15,12 +15,12 @@ fn quiet(n: u64) -> (World, u64) {
 fn d8_handle_suspicion_reports_new_suspicions_and_new_accusers() {
     let (mut w, x) = quiet(100);
     assert_eq!(w.suspect(x, 3, &[7]), SuspicionOutcome::New);
-    assert_eq!(w.d.claim_of(id(x)).unwrap().incarnation, Incarnation(3));
+    assert_eq!(w.d.statement_of(id(x)).unwrap().incarnation, Incarnation(3));
     assert_eq!(w.suspect(x, 3, &[7]), SuspicionOutcome::Unchanged);
     assert_eq!(w.suspect(x, 2, &[8]), SuspicionOutcome::Unchanged);
     assert_eq!(w.suspect(x, 3, &[7, 8]), SuspicionOutcome::MoreAccusers);
     assert_eq!(w.suspect(x, 3, &[9]), SuspicionOutcome::Unchanged, "c are enough");
-    let accusers: Vec<MemberId> = w.d.claim_of(id(x)).unwrap().accusers.iter().map(|a| a.id).collect();
+    let accusers: Vec<MemberId> = w.d.statement_of(id(x)).unwrap().accusers.iter().map(|a| a.id).collect();
     assert_eq!(accusers, [id(7), id(8)]);
     assert_eq!(w.suspect(x, 4, &[9]), SuspicionOutcome::New, "a newer incarnation is suspected anew");
     assert_eq!(w.d.suspicions().len(), 1);
@@ -56,7 +56,7 @@ fn d8_own_accusation_starts_no_probe() {
 }
 
 #[test]
-fn d9_timeout_doubles_without_a_second_accuser_or_dead_claim() {
+fn d9_timeout_doubles_without_a_second_accuser_or_dead_statement() {
     let declared = |w: &mut World, x: u64| w.run_until(|a| *a == DetectorAction::Declare { id: id(x) });
     let within = |took: Duration, ms: u64| assert!(took >= MS(ms - 5) && took <= MS(ms + 10), "{took:?}");
     let (mut w, x) = quiet(1_000);
@@ -81,12 +81,12 @@ fn d9_timeout_doubles_without_a_second_accuser_or_dead_claim() {
     w.run(MS(6_000));
     w.suspect(x, 0, &[8]);
     within(declared(&mut w, x), 500);
-    let final_pings = w.logged(0, |a| is_claims(a, id(x))).len();
+    let final_pings = w.logged(0, |a| is_statements(a, id(x))).len();
     assert_eq!(final_pings, 4);
 }
 
 #[test]
-fn d9_claim_with_one_accuser_is_gossiped_again_at_half_the_timeout() {
+fn d9_statement_with_one_accuser_is_gossiped_again_at_half_the_timeout() {
     let reminders = |w: &World| w.logged(0, |a| matches!(a, DetectorAction::Remind { .. }));
     let (mut w, x) = quiet(1_000);
     let began = w.now.mono;
@@ -95,7 +95,7 @@ fn d9_claim_with_one_accuser_is_gossiped_again_at_half_the_timeout() {
     let sent = reminders(&w);
     assert_eq!(sent.len(), 1);
     assert_eq!(sent[0].0 - began, MS(4_000));
-    // A second accuser or a dead claim cancels the reminder.
+    // A second accuser or a dead statement cancels the reminder.
     let (mut w, x) = quiet(1_000);
     w.suspect(x, 0, &[7]);
     w.run(MS(3_000));
@@ -118,9 +118,9 @@ fn d9_suspicion_is_cancelled_by_a_newer_incarnation_but_not_by_an_ack() {
     w.d.contact(w.now, id(x));
     w.drain();
     w.run(MS(1_000));
-    assert!(w.d.claim_of(id(x)).is_some());
+    assert!(w.d.statement_of(id(x)).is_some());
     w.refute(x, 1);
-    assert!(w.d.claim_of(id(x)).is_none());
+    assert!(w.d.statement_of(id(x)).is_none());
     w.run(MS(10_000));
     assert_eq!((w.d.metrics.deaths, w.d.metrics.refutations), (0, 1));
     // A restart or a leave also cancels the suspicion.
@@ -140,12 +140,12 @@ fn d10_four_final_pings_are_sent_in_the_last_probe_time() {
     let began = w.now.mono;
     w.suspect(x, 0, &[7, 8]);
     w.run_until(|a| *a == DetectorAction::Declare { id: id(x) });
-    let asked = w.logged(0, |a| is_claims(a, id(x)));
+    let asked = w.logged(0, |a| is_statements(a, id(x)));
     let times: Vec<u64> = asked.iter().map(|(at, _)| (*at - began).as_millis() as u64).collect();
     assert_eq!(times, [3_500, 3_625, 3_750, 3_875]);
     for (_, action) in asked {
-        let DetectorAction::Send { message: Message::Claims(claims), .. } = action else { panic!() };
-        assert_eq!(claims[0].accusers.iter().map(|a| a.id).collect::<Vec<_>>(), [id(1)]);
+        let DetectorAction::Send { message: Message::Claims(statements), .. } = action else { panic!() };
+        assert_eq!(statements[0].accusers.iter().map(|a| a.id).collect::<Vec<_>>(), [id(1)]);
     }
     // Each final ping also pings another member, until any member responds.
     let pings = w.logged(0, |a| matches!(a, DetectorAction::Send { message: Message::Ping { .. }, .. }));
@@ -160,7 +160,7 @@ fn d10_isolated_member_repeats_final_pings_and_declares_no_death() {
     w.down = (2..=100).map(id).collect();
     w.run(MS(4_000));
     assert!(w.member_table.is_live(id(x)));
-    let asked = w.logged(0, |a| is_claims(a, id(x))).len();
+    let asked = w.logged(0, |a| is_statements(a, id(x))).len();
     assert!(asked > 24, "again for P, and again: {asked}");
     let mut world = w;
     world.down = BTreeSet::from([id(x)]);
@@ -203,7 +203,7 @@ fn d10_final_pings_precede_the_death_even_after_a_pause() {
     w.stall(MS(30_000));
     w.run(MS(400));
     assert!(w.member_table.is_live(id(x)));
-    assert_eq!(w.logged(0, |a| is_claims(a, id(x))).len(), 4);
+    assert_eq!(w.logged(0, |a| is_statements(a, id(x))).len(), 4);
     w.run(MS(600));
     assert!(!w.member_table.is_live(id(x)));
 }
@@ -231,21 +231,23 @@ fn d11_death_replaces_the_partner_and_schedules_at_most_four_contacts() {
 }
 
 #[test]
-fn d12_dead_claim_about_a_live_member_only_starts_a_probe() {
+fn d12_dead_statement_about_a_live_member_only_starts_a_probe() {
     let (mut w, x) = quiet(100);
     w.refute(x, 5);
     assert_eq!(w.report_dead(x, 4, 9), DeathReportOutcome::Ignored);
     assert!(w.logged(0, |a| is_ping(a, id(x))).is_empty());
     assert_eq!(w.report_dead(x, 5, 9), DeathReportOutcome::Probing);
     let sent: Vec<DetectorAction> = w.log.iter().map(|(_, a)| a.clone()).collect();
-    let Some(DetectorAction::Send { message: Message::Claims(claims), .. }) = sent.first() else { panic!() };
-    assert_eq!((claims[0].liveness, claims[0].accusers[0].id), (Liveness::Dead, id(9)));
+    let Some(DetectorAction::Send { message: Message::Claims(statements), .. }) = sent.first() else {
+        panic!()
+    };
+    assert_eq!((statements[0].liveness, statements[0].accusers[0].id), (Liveness::Dead, id(9)));
     assert!(is_ping(&sent[1], id(x)));
-    assert!(w.d.suspicions().is_empty() && w.d.claim_of(id(x)).is_none());
+    assert!(w.d.suspicions().is_empty() && w.d.statement_of(id(x)).is_none());
     w.down.clear();
     w.run(MS(200));
     assert_eq!(w.d.metrics.suspicions, 0);
-    // A dead claim for a newer incarnation than the suspicion's starts a probe instead of counting as an
+    // A dead statement for a newer incarnation than the suspicion's starts a probe instead of counting as an
     // accuser.
     w.suspect(x, 6, &[7]);
     assert_eq!(w.report_dead(x, 7, 9), DeathReportOutcome::Probing);

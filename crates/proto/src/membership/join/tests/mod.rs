@@ -858,7 +858,7 @@ fn unsolicited_handshake_messages_and_pages_are_ignored() {
         next: 9,
         last: false,
         records: Default::default(),
-        claims: Vec::new(),
+        statements: Vec::new(),
     };
     let from = p.member_table.my_id();
     assert_eq!(p.join.handle_page(now, from, &page, &p.member_table), PullProgress::Ignored);
@@ -1017,8 +1017,14 @@ fn restarted_fallback_source_is_pulled_from_under_its_new_id() {
     p.member_table.merge(now, &welcomer);
     p.join.handle_welcome(now, address(9), &source, &[], &cluster(), &p.member_table);
     p.member_table.merge(now, &source);
-    let page =
-        |tree, last| Page { tree, from: 0, next: 0, last, records: Default::default(), claims: Vec::new() };
+    let page = |tree, last| Page {
+        tree,
+        from: 0,
+        next: 0,
+        last,
+        records: Default::default(),
+        statements: Vec::new(),
+    };
     p.join.handle_page(now, source.id(), &page(Tree::Members, true), &p.member_table);
     let again = member("w", 6, 81, address(8));
     p.member_table.merge(now, &again);
@@ -1086,24 +1092,24 @@ fn join_finishes_even_if_no_stream_can_be_opened() {
 fn member_pages_carry_suspicions_and_fit_their_size_limits() {
     let mut w = crowd(300, 22);
     let p = &mut w.peers[0];
-    let claim = |id: MemberId| {
+    let statement = |id: MemberId| {
         let accuser = crate::shared::member::Accuser { id: MemberId(1), phi64: 600 };
-        id.0.is_multiple_of(2).then(|| Claim {
+        id.0.is_multiple_of(2).then(|| Statement {
             id,
             incarnation: crate::shared::member::Incarnation(0),
             liveness: crate::shared::member::Liveness::Suspect,
             accusers: vec![accuser, accuser],
         })
     };
-    let pages = p.join.serve_pull(at(1), Tree::Members, 0, usize::MAX, &p.member_table, &claim);
+    let pages = p.join.serve_pull(at(1), Tree::Members, 0, usize::MAX, &p.member_table, &statement);
     assert_eq!(pages.len(), PAGES_PER_PULL);
     for message in &pages {
         assert!(message_bytes(message) <= w.config.max_payload());
         let Message::Page(page) = message else { panic!("{message:?}") };
         let suspects = page.records.members().iter().filter(|m| m.id().0 % 2 == 0);
-        assert_eq!(suspects.count(), page.claims.len());
+        assert_eq!(suspects.count(), page.statements.len());
     }
-    assert!(p.join.serve_pull(at(1), Tree::Entries, 0, usize::MAX, &p.member_table, &claim).is_empty());
-    assert!(p.join.serve_pull(at(1), Tree::Members, 0, 500, &p.member_table, &claim).is_empty());
-    assert_eq!(p.join.serve_pull(at(1), Tree::Members, 0, 3_000, &p.member_table, &claim).len(), 2);
+    assert!(p.join.serve_pull(at(1), Tree::Entries, 0, usize::MAX, &p.member_table, &statement).is_empty());
+    assert!(p.join.serve_pull(at(1), Tree::Members, 0, 500, &p.member_table, &statement).is_empty());
+    assert_eq!(p.join.serve_pull(at(1), Tree::Members, 0, 3_000, &p.member_table, &statement).len(), 2);
 }

@@ -619,8 +619,14 @@ impl transfer::StreamSource for Served<'_> {
         if tree == Tree::Members {
             return self.join.members_page(self.now, from, bytes_max, self.member_table, &|_| None);
         }
-        let mut page =
-            Page { tree, from, next: u64::MAX, last: true, records: Default::default(), claims: Vec::new() };
+        let mut page = Page {
+            tree,
+            from,
+            next: u64::MAX,
+            last: true,
+            records: Default::default(),
+            statements: Vec::new(),
+        };
         let mut bytes = 0;
         for (&key_hash, entry) in self.entries.range(from..) {
             bytes += entry.key.len() + entry.value.len() + 32;

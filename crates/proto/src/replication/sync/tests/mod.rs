@@ -267,12 +267,16 @@ impl Net {
                 let is_new = p.member_table.merge(now, &member) != Merged::Unchanged;
                 p.sync.handle_arrived(now, id, MergeOutcome::of(is_new));
             }
-            Message::Claims(claims) => {
-                for claim in claims {
-                    let merged =
-                        p.member_table.merge_status(now.mono, claim.id, claim.incarnation, claim.liveness);
+            Message::Claims(statements) => {
+                for statement in statements {
+                    let merged = p.member_table.merge_status(
+                        now.mono,
+                        statement.id,
+                        statement.incarnation,
+                        statement.liveness,
+                    );
                     if merged.is_ok_and(|was| was.is_some()) {
-                        p.sync.handle_claim(now, from_id);
+                        p.sync.handle_statement(now, from_id);
                     }
                 }
             }

@@ -80,7 +80,7 @@ fn a_full_store_is_not_compared() {
 }
 
 #[test]
-fn member_lists_converge_through_claims_and_records() {
+fn member_lists_converge_through_statements_and_records() {
     for loss in [0.0, 0.2] {
         let mut net = Net::new(2, loss, 10);
         let now = net.now();

@@ -55,7 +55,7 @@ impl StreamSource for FakeSource {
     fn page(&mut self, tree: Tree, from: u64, _: usize) -> Page {
         let last = from + 1 >= self.pages;
         let records = [Record::Entry(entry(from, self.page_bytes))].into_iter().collect();
-        Page { tree, from, next: from + 1, last, records, claims: Vec::new() }
+        Page { tree, from, next: from + 1, last, records, statements: Vec::new() }
     }
 }
 
@@ -663,7 +663,7 @@ fn pull_over_the_limit_gets_busy_and_fails_on_the_requester() {
         next: 1,
         last: true,
         records: Default::default(),
-        claims: Vec::new(),
+        statements: Vec::new(),
     };
     assert_eq!(a.message(3, stream, 2, Message::Page(late.clone())), Delivered::Nothing);
     a.transfer.pull(at(4), Tree::Entries, address(2), 5, &a.member_table);
@@ -686,7 +686,7 @@ fn idle_streams_close_after_ten_seconds() {
         next: 1,
         last: true,
         records: Default::default(),
-        claims: Vec::new(),
+        statements: Vec::new(),
     };
     a.message(5_000, stream, 2, Message::Page(last));
     assert_eq!(a.transfer.deadline(), at(15_000).mono);

@@ -32,7 +32,7 @@ fn fields(row: &Row) -> String {
     let constants = [
         ("{ HELLO_BYTES - 12 }", HELLO_BYTES - 12),
         ("BATCH_BYTES_MAX", BATCH_BYTES_MAX),
-        ("CLAIMS_MAX", CLAIMS_MAX),
+        ("STATEMENTS_MAX", STATEMENTS_MAX),
         ("WELCOME_PEERS_MAX", WELCOME_PEERS_MAX),
         ("POLLED_KEYS_MAX", POLLED_KEYS_MAX),
         ("LEAVING_QUERIES_MAX", LEAVING_QUERIES_MAX),

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::shared::entry::{Entry, Version};
 use crate::shared::member::{
-    Accuser, Claim, Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags,
+    Accuser, Generation, Incarnation, Liveness, Member, MemberId, Profile, Statement, Tags,
 };
 use crate::shared::record::{Record, RumorId, Tree};
 use crate::time::{Second, Stamp};
@@ -101,8 +101,8 @@ fn entry() -> Entry {
     }
 }
 
-fn claim(liveness: Liveness, incarnation: u64, accusers: &[u64]) -> Claim {
-    Claim {
+fn statement(liveness: Liveness, incarnation: u64, accusers: &[u64]) -> Statement {
+    Statement {
         id: MemberId(9),
         incarnation: Incarnation(incarnation),
         liveness,
@@ -168,17 +168,17 @@ fn relay_group_with_0_or_over_127_records_is_rejected() {
 }
 
 #[test]
-fn claims_and_id_lists_have_their_documented_sizes() {
-    let claims = |c: Vec<Claim>| size(Message::Claims(c));
-    assert_eq!(claims(vec![]), 4);
-    assert_eq!(claims(vec![claim(Liveness::Alive, 200, &[])]), 4 + 11);
-    assert_eq!(claims(vec![claim(Liveness::Left, 200, &[])]), 4 + 11);
-    assert_eq!(claims(vec![claim(Liveness::Suspect, 200, &[1])]), 4 + 21);
-    assert_eq!(claims(vec![claim(Liveness::Dead, 200, &[1])]), 4 + 21);
-    assert_eq!(claims(vec![claim(Liveness::Suspect, 200, &[1, 2])]), 4 + 31);
-    assert_eq!(claims(vec![claim(Liveness::Suspect, 127, &[1, 2]); 3]), 4 + 3 * 30);
-    assert_eq!(claims(vec![claim(Liveness::Suspect, u64::MAX, &[1, 2])]), 4 + 39);
-    assert_eq!(claim_bytes(&claim(Liveness::Suspect, 200, &[1])), 21);
+fn statements_and_id_lists_have_their_documented_sizes() {
+    let statements = |c: Vec<Statement>| size(Message::Claims(c));
+    assert_eq!(statements(vec![]), 4);
+    assert_eq!(statements(vec![statement(Liveness::Alive, 200, &[])]), 4 + 11);
+    assert_eq!(statements(vec![statement(Liveness::Left, 200, &[])]), 4 + 11);
+    assert_eq!(statements(vec![statement(Liveness::Suspect, 200, &[1])]), 4 + 21);
+    assert_eq!(statements(vec![statement(Liveness::Dead, 200, &[1])]), 4 + 21);
+    assert_eq!(statements(vec![statement(Liveness::Suspect, 200, &[1, 2])]), 4 + 31);
+    assert_eq!(statements(vec![statement(Liveness::Suspect, 127, &[1, 2]); 3]), 4 + 3 * 30);
+    assert_eq!(statements(vec![statement(Liveness::Suspect, u64::MAX, &[1, 2])]), 4 + 39);
+    assert_eq!(statement_bytes(&statement(Liveness::Suspect, 200, &[1])), 21);
     for n in [0u16, 1, 40] {
         let bytes = 4 + 6 * usize::from(n);
         assert_eq!(size(Message::IHave { repair: true, large: false, ids: ids(n) }), bytes);
@@ -214,11 +214,11 @@ fn records_have_their_documented_sizes() {
     let six = (MemberId(6), "[::1]:1".parse().unwrap());
     assert_eq!(size(Message::Welcome { member: member(), peers: vec![four; 6] }), 3 + member_bytes + 6 * 15);
     assert_eq!(size(Message::Welcome { member: member(), peers: vec![six; 6] }), 3 + member_bytes + 6 * 27);
-    let page = |tree, records: Vec<Record>, claims| {
+    let page = |tree, records: Vec<Record>, statements| {
         let records = PageRecords::from_iter(records);
-        size(Message::Page(Page { tree, from: 1, next: 2, last: true, records, claims }))
+        size(Message::Page(Page { tree, from: 1, next: 2, last: true, records, statements }))
     };
-    let suspect = claim(Liveness::Suspect, 200, &[1]);
+    let suspect = statement(Liveness::Suspect, 200, &[1]);
     let members = vec![Record::Member(member()); 2];
     assert_eq!(page(Tree::Members, members, vec![suspect]), 21 + 1 + 2 * member_bytes + 1 + 21);
     let entries = vec![Record::Entry(Arc::new(entry())); 3];
@@ -337,14 +337,14 @@ fn malformed_input_triggers_every_decode_error() {
     expect(E::Value, raw(23, &[0; 5 + 4_097]));
     expect(E::Length, raw(21, &[&[0, 0, 0, 0, 0x81, 0x02], [b't'; 257].as_slice()].concat()));
 
-    let suspect = claim(Liveness::Suspect, 1, &[1, 2]);
-    let claims = Message::Claims(vec![suspect]);
+    let suspect = statement(Liveness::Suspect, 1, &[1, 2]);
+    let statements = Message::Claims(vec![suspect]);
     let head = [&[1, 2 | 3 << 4], [1; 9].as_slice()].concat();
-    expect(E::Claim, raw(6, &[&head, [1; 10].as_slice(), &[2; 10], &[3; 10]].concat()));
-    expect(E::Claim, with(&claims, 4, 1 | 2 << 4));
-    expect(E::Claim, with(&claims, 4 + 10 + 10, 1));
-    expect(E::Claim, with(&Message::Claims(vec![claim(Liveness::Alive, 1, &[])]), 4, 2));
-    expect(E::Claim, with(&Message::Claims(vec![claim(Liveness::Alive, 1, &[])]), 4, 3));
+    expect(E::Statement, raw(6, &[&head, [1; 10].as_slice(), &[2; 10], &[3; 10]].concat()));
+    expect(E::Statement, with(&statements, 4, 1 | 2 << 4));
+    expect(E::Statement, with(&statements, 4 + 10 + 10, 1));
+    expect(E::Statement, with(&Message::Claims(vec![statement(Liveness::Alive, 1, &[])]), 4, 2));
+    expect(E::Statement, with(&Message::Claims(vec![statement(Liveness::Alive, 1, &[])]), 4, 3));
 
     let welcome = Message::Welcome { member: member(), peers: vec![] };
     let mut body = of(&welcome)[3..].to_vec();
@@ -421,8 +421,8 @@ fn encode_message_rejects_invalid_messages_and_leaves_the_buffer_unchanged() {
         Message::member(0, member_of("n", &[("k", "v".repeat(300).as_str())])),
         Message::entry(0, Arc::new(Entry { tombstone: true, ..entry() })),
         Message::entry(0, Arc::new(Entry { key: [].into(), ..entry() })),
-        Message::Claims(vec![claim(Liveness::Suspect, 1, &[])]),
-        Message::Claims(vec![claim(Liveness::Alive, 1, &[]); CLAIMS_MAX + 1]),
+        Message::Claims(vec![statement(Liveness::Suspect, 1, &[])]),
+        Message::Claims(vec![statement(Liveness::Alive, 1, &[]); STATEMENTS_MAX + 1]),
         Message::Busy { tree: None, id: None },
         Message::PingVia { seq: 1, target: MemberId::NONE },
         Message::List { seq, tree, settled, ranges: vec![unsorted] },
@@ -433,7 +433,7 @@ fn encode_message_rejects_invalid_messages_and_leaves_the_buffer_unchanged() {
             next: 0,
             last: true,
             records: PageRecords::from_iter([Record::Member(member())]),
-            claims: vec![],
+            statements: vec![],
         }),
     ];
     let before = datagram(&Message::Done { seq: 1 });

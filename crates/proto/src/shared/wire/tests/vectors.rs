@@ -82,11 +82,11 @@ fn messages() -> Vec<Message> {
     let flags = AckFlags { to_beat: true, watched: false, members: Compared::Far, entries: Compared::Equal };
     let rumor = RumorId { bucket: 0x1234, tag: 0x5678_9abc };
     let (topic, payload): (Arc<str>, Arc<[u8]>) = (Arc::from("topic"), Arc::from(*b"payload"));
-    let claims = vec![
-        claim(Liveness::Alive, 1, &[]),
-        claim(Liveness::Suspect, 200, &[1, 2]),
-        claim(Liveness::Dead, 3, &[1]),
-        claim(Liveness::Left, 4, &[]),
+    let statements = vec![
+        statement(Liveness::Alive, 1, &[]),
+        statement(Liveness::Suspect, 200, &[1, 2]),
+        statement(Liveness::Dead, 3, &[1]),
+        statement(Liveness::Left, 4, &[]),
     ];
     let four = (id, "10.0.0.1:7946".parse().unwrap());
     let six = (MemberId(6), "[fe80::1]:80".parse().unwrap());
@@ -98,7 +98,7 @@ fn messages() -> Vec<Message> {
         next: 2,
         last: true,
         records: PageRecords::default(),
-        claims: vec![],
+        statements: vec![],
     };
     let tags = vec![ListTag { bucket: 5, tag: 6, version: 7 }, ListTag { bucket: 300, tag: 8, version: 9 }];
     let one = ListRange { first: 5, last: 5, tags: tags[..1].to_vec() };
@@ -117,7 +117,7 @@ fn messages() -> Vec<Message> {
         Message::Ping { seq, origin: Some(id) },
         Message::PingVia { seq, target: id },
         Message::Receipt { seq },
-        Message::Claims(claims.clone()),
+        Message::Claims(statements.clone()),
         Message::member(2, member()),
         Message::entry(HOP_COLD, Arc::new(entry())),
         Message::entry(0, Arc::new(tombstone)),
@@ -130,7 +130,7 @@ fn messages() -> Vec<Message> {
         Message::Pull { tree: Tree::Entries, cursor: 5 },
         Message::Page(Page {
             records: PageRecords::from_iter([Record::Member(member())]),
-            claims,
+            statements,
             ..page.clone()
         }),
         Message::Page(Page {

@@ -60,7 +60,7 @@ impl Census {
             match sighting {
                 Sighting::PortOwner(at) => census.add(at.to_string(), SeedState::Own),
                 Sighting::Member(at) => census.add(at.to_string(), SeedState::Live),
-                Sighting::Unclaimed(at) => census.add(at.to_string(), port_state(at)),
+                Sighting::Unoccupied(at) => census.add(at.to_string(), port_state(at)),
                 Sighting::Unlisted(name) => census.add(name.to_owned(), SeedState::Unlisted),
                 Sighting::Unresolved(name) => census.add(name.to_owned(), SeedState::Unresolved),
             }

@@ -6,7 +6,7 @@ use hearsay_locks::Locks;
 
 use super::{REQUESTS_PER_STEP_MAX, RecoveryAction, RecoveryCall, RecoveryStatus, checksum};
 use crate::coordination::forming::{Action, Context, Forming, View};
-use crate::shared::member::{Claim, Liveness, MemberId};
+use crate::shared::member::{Liveness, MemberId, Statement};
 use crate::shared::wire::{ForcedTerm, LostProcess, Message, QuorumReport};
 use crate::time::Mono;
 
@@ -15,15 +15,15 @@ fn live_peers(View { member_table, .. }: &View<'_>) -> BTreeSet<MemberId> {
 }
 
 fn give_up_lost(cx: &mut Context<'_>, lost: &[LostProcess]) {
-    let mut claims = Vec::new();
+    let mut statements = Vec::new();
     for &LostProcess { id, .. } in lost {
         match cx.view.member_table.status(id) {
             Some((_, Liveness::Left)) => {}
-            Some((incarnation, _)) => claims.push(Claim::plain(id, incarnation, Liveness::Left)),
+            Some((incarnation, _)) => statements.push(Statement::plain(id, incarnation, Liveness::Left)),
             None => cx.locks.presume_exit(cx.at(), id, cx.at()),
         }
     }
-    cx.actions.push(Action::GiveUp(claims));
+    cx.actions.push(Action::GiveUp(statements));
 }
 
 impl Forming {

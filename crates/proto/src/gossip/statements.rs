@@ -1,11 +1,13 @@
-//! Handles claims, which are gossiped statements that a member is alive, suspect, dead or has left. Refutes
-//! false claims about this member (`D13`), and reports liveness changes to the components and the user.
+//! Handles gossiped *statements* that a member is alive, suspect, dead or has left. Refutes
+//! false statements about this member (`D13`), and reports liveness changes to the components and the user.
 
 use super::Gossip;
 use super::notice_limiter::Notice;
 use crate::coordination::catch_up::Standing;
 use crate::membership::detector::SuspicionOutcome;
-use crate::shared::member::{Accuser, Claim, INCARNATION_JUMP_MAX, Incarnation, Liveness, Member, MemberId};
+use crate::shared::member::{
+    Accuser, INCARNATION_JUMP_MAX, Incarnation, Liveness, Member, MemberId, Statement,
+};
 use crate::shared::output::{CallError, Event};
 use crate::time::Now;
 
@@ -18,149 +20,161 @@ pub(super) enum Verdict {
 }
 
 impl Gossip {
-    /// Applies a peer's claim that a member is alive, suspect, dead or has left.
-    pub(super) fn handle_claim(&mut self, now: Now, from: MemberId, claim: &Claim) {
-        if claim.id == self.member_table.my_id() {
-            self.handle_claim_about_me(now, from, claim);
+    /// Applies a peer's statement that a member is alive, suspect, dead or has left.
+    pub(super) fn handle_statement(&mut self, now: Now, from: MemberId, statement: &Statement) {
+        if statement.id == self.member_table.my_id() {
+            self.handle_statement_about_me(now, from, statement);
             return;
         }
-        self.answer_departure_question(from, claim);
-        if claim.accusers.iter().any(|a| a.is_witness()) {
+        self.answer_departure_question(from, statement);
+        if statement.accusers.iter().any(|a| a.is_witness()) {
             self.with_forming(now, |forming, cx| {
-                forming.handle_witness(cx, claim.id, Some(claim.incarnation))
+                forming.handle_witness(cx, statement.id, Some(statement.incarnation))
             });
         }
-        let Some((incarnation, liveness)) = self.member_table.status(claim.id) else {
-            return self.handle_unlisted_claim(now, claim);
+        let Some((incarnation, liveness)) = self.member_table.status(statement.id) else {
+            return self.handle_unlisted_statement(now, statement);
         };
-        match claim.liveness {
-            Liveness::Alive | Liveness::Left => self.merge_status(now, claim),
+        match statement.liveness {
+            Liveness::Alive | Liveness::Left => self.merge_status(now, statement),
             Liveness::Suspect => {
-                self.count_witnesses(now, claim);
-                if claim.incarnation < incarnation
-                    || (claim.incarnation == incarnation && !liveness.is_live())
+                self.count_witnesses(now, statement);
+                if statement.incarnation < incarnation
+                    || (statement.incarnation == incarnation && !liveness.is_live())
                 {
                     return;
                 }
-                if !self.accusers_all_dead(claim) && !self.is_incarnation_jump(claim, incarnation) {
-                    self.handle_suspicion(now, claim);
+                if !self.accusers_all_dead(statement) && !self.is_incarnation_jump(statement, incarnation) {
+                    self.handle_suspicion(now, statement);
                 }
             }
             Liveness::Dead => {
-                let is_witnessed = claim.accusers.iter().any(|a| a.is_witness());
-                if is_witnessed && claim.incarnation == incarnation && liveness == Liveness::Dead {
-                    return self.handle_exit_confirmed(now, claim);
+                let is_witnessed = statement.accusers.iter().any(|a| a.is_witness());
+                if is_witnessed && statement.incarnation == incarnation && liveness == Liveness::Dead {
+                    return self.handle_exit_confirmed(now, statement);
                 }
-                if claim.incarnation < incarnation || !liveness.is_live() || self.accusers_all_dead(claim) {
+                if statement.incarnation < incarnation
+                    || !liveness.is_live()
+                    || self.accusers_all_dead(statement)
+                {
                     return;
                 }
-                if self.is_incarnation_jump(claim, incarnation) {
+                if self.is_incarnation_jump(statement, incarnation) {
                     return;
                 }
                 if is_witnessed {
-                    self.handle_exit_reported(now, claim);
-                } else if self.detector.is_refusal_credible(claim) {
+                    self.handle_exit_reported(now, statement);
+                } else if self.detector.is_refusal_credible(statement) {
                     // The death of a newcomer can overtake its short suspicion (`D21`).
-                    self.handle_suspicion(now, &Claim { liveness: Liveness::Suspect, ..claim.clone() });
+                    self.handle_suspicion(
+                        now,
+                        &Statement { liveness: Liveness::Suspect, ..statement.clone() },
+                    );
                 } else {
-                    self.detector.handle_death_report(now, claim, &self.member_table);
+                    self.detector.handle_death_report(now, statement, &self.member_table);
                 }
             }
         }
     }
 
-    /// Whether the incarnation number in a liveness claim is implausibly far above the `known` one. If so,
-    /// the claim is counted as rejected, and the caller must ignore it.
-    fn is_incarnation_jump(&mut self, claim: &Claim, known: Incarnation) -> bool {
-        let is_jump = claim.incarnation.0 > known.0.saturating_add(INCARNATION_JUMP_MAX);
+    /// Whether the incarnation number in a liveness statement is implausibly far above the `known` one. If so,
+    /// the statement is counted as rejected, and the caller must ignore it.
+    fn is_incarnation_jump(&mut self, statement: &Statement, known: Incarnation) -> bool {
+        let is_jump = statement.incarnation.0 > known.0.saturating_add(INCARNATION_JUMP_MAX);
         self.traffic.dropped_records_refused += u64::from(is_jump);
         is_jump
     }
 
-    /// Whether a liveness claim comes only from accusers that this member considers dead. False if it has no
+    /// Whether a liveness statement comes only from accusers that this member considers dead. False if it has no
     /// accusers.
-    fn accusers_all_dead(&self, claim: &Claim) -> bool {
-        !claim.accusers.is_empty()
-            && claim.accusers.iter().all(|a| self.member_table.liveness(a.id) == Some(Liveness::Dead))
+    fn accusers_all_dead(&self, statement: &Statement) -> bool {
+        !statement.accusers.is_empty()
+            && statement.accusers.iter().all(|a| self.member_table.liveness(a.id) == Some(Liveness::Dead))
     }
 
-    pub(super) fn merge_status(&mut self, now: Now, claim: &Claim) {
-        match self.member_table.merge_status(now.mono, claim.id, claim.incarnation, claim.liveness) {
+    pub(super) fn merge_status(&mut self, now: Now, statement: &Statement) {
+        match self.member_table.merge_status(
+            now.mono,
+            statement.id,
+            statement.incarnation,
+            statement.liveness,
+        ) {
             Ok(Some(was)) => {
-                self.rumors.put_claim(now, claim.clone(), &mut self.rng);
-                self.handle_liveness_change(now, claim.id, Some(was));
+                self.rumors.put_statement(now, statement.clone(), &mut self.rng);
+                self.handle_liveness_change(now, statement.id, Some(was));
             }
             Ok(None) => {}
             Err(_) => self.traffic.dropped_records_refused += 1,
         }
     }
 
-    /// Applies and gossips a claim that a member is suspect. Also called when this member is the accuser
+    /// Applies and gossips a statement that a member is suspect. Also called when this member is the accuser
     /// (`D8`).
-    pub(super) fn handle_suspicion(&mut self, now: Now, claim: &Claim) {
-        let outcome = self.detector.handle_suspicion(now, claim, &self.member_table, &mut self.rng);
+    pub(super) fn handle_suspicion(&mut self, now: Now, statement: &Statement) {
+        let outcome = self.detector.handle_suspicion(now, statement, &self.member_table, &mut self.rng);
         if outcome == SuspicionOutcome::Unchanged {
             return;
         }
-        self.detector.queue_port_check(claim.id, &self.member_table, &mut self.rng);
-        let was = self.member_table.merge_status(now.mono, claim.id, claim.incarnation, Liveness::Suspect);
-        if let Some(hot) = self.detector.claim_of(claim.id) {
-            self.rumors.put_claim(now, hot, &mut self.rng);
+        self.detector.queue_port_check(statement.id, &self.member_table, &mut self.rng);
+        let was =
+            self.member_table.merge_status(now.mono, statement.id, statement.incarnation, Liveness::Suspect);
+        if let Some(hot) = self.detector.statement_of(statement.id) {
+            self.rumors.put_statement(now, hot, &mut self.rng);
         }
         if let Ok(Some(was)) = was {
-            self.handle_liveness_change(now, claim.id, Some(was));
+            self.handle_liveness_change(now, statement.id, Some(was));
         }
     }
 
-    /// Refutes a false claim about this member's liveness by raising its incarnation number (`D13`). A claim
+    /// Refutes a false statement about this member's liveness by raising its incarnation number (`D13`). A statement
     /// needs refuting if it has a higher incarnation, or denies that this member is alive at the current one.
-    fn handle_claim_about_me(&mut self, now: Now, from: MemberId, claim: &Claim) {
+    fn handle_statement_about_me(&mut self, now: Now, from: MemberId, statement: &Statement) {
         if self.leave.has_begun() {
             return;
         }
         let mine = self.member_table.me().incarnation;
-        let is_accusation = claim.liveness != Liveness::Alive;
-        let accuser = claim.accusers.first().map_or(from, |a| a.id);
-        if claim.liveness == Liveness::Suspect && accuser == from && claim.incarnation <= mine {
-            self.with_forming(now, |forming, cx| forming.handle_suspicion(cx, claim.incarnation));
+        let is_accusation = statement.liveness != Liveness::Alive;
+        let accuser = statement.accusers.first().map_or(from, |a| a.id);
+        if statement.liveness == Liveness::Suspect && accuser == from && statement.incarnation <= mine {
+            self.with_forming(now, |forming, cx| forming.handle_suspicion(cx, statement.incarnation));
         }
         // After a partition, a suspicion may hide that another peer has already declared this member dead.
         // Refuting the suspicion also overrides that verdict, so this member would never learn of it.
-        let may_be_dead = claim.liveness == Liveness::Suspect
+        let may_be_dead = statement.liveness == Liveness::Suspect
             && self.member_table.live_count() > 2
             && self.has_lost_voters(now);
-        if self.is_incarnation_jump(claim, mine) {
+        if self.is_incarnation_jump(statement, mine) {
             return;
         }
         // An outdated verdict counts too: this member may have refuted the suspicion before it heard the verdict.
-        if !claim.liveness.is_live() {
+        if !statement.liveness.is_live() {
             self.report_own_death(now);
         }
-        if claim.incarnation > mine || is_accusation && claim.incarnation == mine {
+        if statement.incarnation > mine || is_accusation && statement.incarnation == mine {
             self.health.departures.restart();
             self.detector_counts.refuted_self += 1;
-            if claim.liveness == Liveness::Dead {
+            if statement.liveness == Liveness::Dead {
                 self.health.heal.record_own_death_refuted(now.mono);
             }
-            if claim.liveness == Liveness::Dead || may_be_dead {
+            if statement.liveness == Liveness::Dead || may_be_dead {
                 self.record_writes_missed_from(now, accuser);
             }
-            let next = claim.incarnation.next();
+            let next = statement.incarnation.next();
             self.member_table.update_me(now.mono, |me| me.incarnation = next);
-            let alive = self.own_liveness_claim();
-            self.rumors.put_claim(now, alive.clone(), &mut self.rng);
-            self.post_claim(from, alive.clone());
-            for accuser in claim.accusers.iter().filter(|a| a.id != from) {
-                self.post_claim(accuser.id, alive.clone());
+            let alive = self.own_liveness_statement();
+            self.rumors.put_statement(now, alive.clone(), &mut self.rng);
+            self.post_statement(from, alive.clone());
+            for accuser in statement.accusers.iter().filter(|a| a.id != from) {
+                self.post_statement(accuser.id, alive.clone());
             }
         } else if is_accusation {
-            let alive = self.own_liveness_claim();
-            self.post_claim(from, alive.clone());
-            match claim.liveness {
+            let alive = self.own_liveness_statement();
+            self.post_statement(from, alive.clone());
+            match statement.liveness {
                 // The sender has missed this member's earlier refutation, and still considers this member
                 // dead.
                 Liveness::Dead if accuser == from => self.record_writes_missed_from(now, accuser),
-                Liveness::Dead => self.post_claim(accuser, alive),
+                Liveness::Dead => self.post_statement(accuser, alive),
                 Liveness::Suspect if may_be_dead => self.record_writes_missed_from(now, accuser),
                 Liveness::Alive | Liveness::Suspect | Liveness::Left => {}
             }
@@ -194,15 +208,15 @@ impl Gossip {
         }
     }
 
-    /// A claim with this member's current incarnation and liveness, which is `Left` during a leave.
-    pub(super) fn own_liveness_claim(&self) -> Claim {
+    /// A statement with this member's current incarnation and liveness, which is `Left` during a leave.
+    pub(super) fn own_liveness_statement(&self) -> Statement {
         let me = self.member_table.me();
-        Claim::plain(me.id(), me.incarnation, me.liveness)
+        Statement::plain(me.id(), me.incarnation, me.liveness)
     }
 
-    /// Builds a claim that the peer `id` is suspect, dead or has left, according to the member table. `None`
+    /// Builds a statement that the peer `id` is suspect, dead or has left, according to the member table. `None`
     /// if the peer is alive or unknown, or dead only because this member is isolated (`D14`).
-    pub(super) fn accusation_of(&self, id: MemberId) -> Option<Claim> {
+    pub(super) fn accusation_of(&self, id: MemberId) -> Option<Statement> {
         let (incarnation, liveness) = self.member_table.status(id)?;
         let my_id = self.member_table.my_id();
         let me = if self.detector.is_exit_witnessed(id) {
@@ -214,20 +228,20 @@ impl Gossip {
         };
         match liveness {
             Liveness::Alive => None,
-            Liveness::Suspect => self.detector.claim_of(id),
+            Liveness::Suspect => self.detector.statement_of(id),
             Liveness::Dead if self.detector.is_dead_locally(id) => None,
-            Liveness::Dead => Some(Claim { id, incarnation, liveness, accusers: vec![me] }),
-            Liveness::Left => Some(Claim::plain(id, incarnation, liveness)),
+            Liveness::Dead => Some(Statement { id, incarnation, liveness, accusers: vec![me] }),
+            Liveness::Left => Some(Statement::plain(id, incarnation, liveness)),
         }
     }
 
     /// Notifies the peer `id` if this member considers it suspect, dead or departed, so that the peer can
     /// prove that it is alive (`D13`). Rate-limited per peer.
     pub(super) fn send_accusation(&mut self, now: Now, id: MemberId) {
-        if let Some(claim) = self.accusation_of(id)
+        if let Some(statement) = self.accusation_of(id)
             && self.notice_limiter.is_due(now.mono, Notice::Accusation, id)
         {
-            self.post_claim(id, claim);
+            self.post_statement(id, statement);
         }
     }
 
@@ -331,7 +345,7 @@ impl Gossip {
             }
             Liveness::Left => Ok(()),
             Liveness::Alive | Liveness::Suspect | Liveness::Dead => {
-                self.merge_status(now, &Claim::plain(member.id(), member.incarnation, Liveness::Left));
+                self.merge_status(now, &Statement::plain(member.id(), member.incarnation, Liveness::Left));
                 Ok(())
             }
         }
@@ -375,9 +389,9 @@ impl Gossip {
             self.transfer.handle_dead(now, address, &self.member_table);
         }
         if verdict == Verdict::Gossiped
-            && let Some(claim) = self.accusation_of(id)
+            && let Some(statement) = self.accusation_of(id)
         {
-            self.rumors.put_claim(now, claim, &mut self.rng);
+            self.rumors.put_statement(now, statement, &mut self.rng);
         }
         self.handle_liveness_change(now, id, Some(was));
     }
