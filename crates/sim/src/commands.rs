@@ -88,7 +88,7 @@ fn atomic(args: &Options, is_manual: bool) -> Result<bool, String> {
 }
 
 fn leaves(args: &Options) -> Result<bool, String> {
-    let without = args.without(&[("handover", RepairRule::Handover)])?;
+    let without = args.without(&[("handover", RepairRule::Offload)])?;
     let run = |seed, without| crate::histories::leaves::run(seed, without, args.trace);
     Ok(args.play(without, run))
 }

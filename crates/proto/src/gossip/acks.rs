@@ -149,7 +149,7 @@ impl Gossip {
             let id = hash.rumor();
             for to in self.acks.take_requesters(id) {
                 let writer = self.writer_of(entry.version);
-                self.handover.record_confirmed(to, writer, entry.version.stamp, &self.member_table);
+                self.leaving_entries.record_confirmed(to, writer, entry.version.stamp, &self.member_table);
                 self.post(to, Message::Seen(vec![id]), Class::Entries);
             }
         }
@@ -157,7 +157,7 @@ impl Gossip {
 
     pub(super) fn handle_poll(&mut self, now: Now, from: MemberId, ids: Vec<RumorId>) {
         self.member_table.index_rumors();
-        if self.handle_handover_poll(from, &ids) {
+        if self.handle_offload_poll(from, &ids) {
             return;
         }
         self.report_departures(from);
@@ -195,7 +195,7 @@ impl Gossip {
             self.acks.handle_seen(from, ids, &self.member_table);
         }
         self.with_updates(now, |updates, cx| updates.handle_seen(cx, from, ids));
-        self.handover.handle_seen(now.mono, from, ids);
+        self.leaving_entries.handle_seen(now.mono, from, ids);
     }
 
     pub(super) fn run_ack_action(&mut self, action: AckAction) {

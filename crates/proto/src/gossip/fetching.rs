@@ -26,9 +26,9 @@ impl Gossip {
         // one frame can announce thousands.
         let (known, unknown): (Vec<RumorId>, Vec<RumorId>) =
             ids.iter().filter(|_| large || !repair).partition(|&&id| self.knows_record(id, large));
-        // Do not fetch gossiped large records while this member is handing over its writes before a leave.
-        // They would compete for bandwidth, and add to the entries to hand over.
-        if large && (repair || !self.handover.is_pending()) {
+        // Do not fetch gossiped large records while this member is offloading its writes before a leave.
+        // They would compete for bandwidth, and add to the entries to offload.
+        if large && (repair || !self.leaving_entries.is_pending()) {
             for &id in &unknown {
                 self.transfer.handle_announced(now, from, id, repair, &self.member_table);
             }

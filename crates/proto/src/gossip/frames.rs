@@ -67,7 +67,7 @@ impl Gossip {
                 Delivered::OversizedEntry { wanted_key_hash } => {
                     self.health.capacity.record_missing_entry(now);
                     if let Some(key_hash) = wanted_key_hash {
-                        self.handoff.pulls.handle_oversized(now.mono, key_hash, None);
+                        self.holder_writes.pulls.handle_oversized(now.mono, key_hash, None);
                     }
                 }
                 Delivered::Record { hop, record, repair } => {

@@ -18,7 +18,7 @@ impl Gossip {
             let is_partial = header.flags & HEADER_PARTIAL != 0;
             self.join.record_source(header.sender, is_synced, is_partial, &self.member_table);
             let is_stale = header.flags & HEADER_STALE != 0;
-            self.handover.record_sender(header.sender, is_stale && !is_partial);
+            self.leaving_entries.record_sender(header.sender, is_stale && !is_partial);
             if let Some(term) = self
                 .locking
                 .locks

@@ -64,7 +64,7 @@ impl Gossip {
         self.record_peer_readiness(from, sender.is_complete);
         self.record_standing(sender);
         if entries == Compared::Equal {
-            self.handover.record_match(from, settled, now.mono);
+            self.leaving_entries.record_match(from, settled, now.mono);
             self.record_match(now, from, settled, Matched::Beat);
             self.extend_coverage(now, from, settled, Matched::Beat);
             self.health.capacity.record_match(now, settled, sender.is_complete);
@@ -130,7 +130,7 @@ impl Gossip {
         self.update_replication_lag(now, from, flags.entries);
         let entries = match flags.entries {
             Compared::Equal => {
-                self.handover.record_match(from, settled, at);
+                self.leaving_entries.record_match(from, settled, at);
                 self.record_match(now, from, settled, Matched::Ack);
                 self.extend_coverage(now, from, settled, Matched::Ack);
                 self.health.capacity.record_match(now, settled, sender.is_complete);

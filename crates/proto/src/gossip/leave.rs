@@ -30,12 +30,12 @@ fn departure_question(id: MemberId) -> Statement {
 pub(super) enum Leave {
     No,
     /// Before the announcement: the member releases its locks and its coordinator role, finishes replicating
-    /// its broadcasts, and hands over its writes.
+    /// its broadcasts, and offloads its writes.
     Preparing {
         until: Mono,
         has_locks: bool,
     },
-    /// The member announces its leave, while it finishes pending responses and the handover.
+    /// The member announces its leave, while it finishes pending responses and the offload.
     Running {
         /// The earliest time at which the leave may finish. It applies once peers have acknowledged the
         /// announcement and this member's last writes.
@@ -75,7 +75,7 @@ impl Gossip {
             return;
         }
         self.leave = Leave::Preparing { until: now.mono + timeout, has_locks: true };
-        self.begin_handover(now, timeout);
+        self.begin_offload(now, timeout);
         if !self.release_locks_for_leave(now, timeout / 2) {
             self.announce_leave(now);
         }
@@ -89,10 +89,10 @@ impl Gossip {
         }
     }
 
-    /// Announces the leave to all members, unless locks, broadcasts or the handover still delay it.
+    /// Announces the leave to all members, unless locks, broadcasts or the offload still delay it.
     pub(crate) fn continue_leave(&mut self, now: Now) {
         let Leave::Preparing { until, has_locks: false } = self.leave else { return };
-        if self.messenger.is_draining || self.handover.delays_leave() {
+        if self.messenger.is_draining || self.leaving_entries.delays_leave() {
             return;
         }
         self.member_table.update_me(now.mono, |me| {
@@ -179,16 +179,16 @@ impl Gossip {
     }
 
     fn end_leave(&mut self, now: Now) {
-        self.hand_over_last_rows();
+        self.offload_last_rows();
         while self.pack_next_datagrams(now) {}
-        self.end_handover();
+        self.end_offload();
         self.leave = Leave::Done;
         self.emit(Event::LeaveEnded);
     }
 
-    /// Whether pending responses, messages, the handover or writes under locks prevent the leave from finishing.
+    /// Whether pending responses, messages, the offload or writes under locks prevent the leave from finishing.
     fn has_pending_work(&self) -> bool {
-        self.messenger.is_busy || self.handover.is_pending() || self.awaits_copy_of_writes()
+        self.messenger.is_busy || self.leaving_entries.is_pending() || self.awaits_copy_of_writes()
     }
 
     fn announcing_phase(&self, now: Now, until: Mono) -> Leave {
@@ -267,11 +267,11 @@ impl Gossip {
         }
     }
 
-    /// Stops messages, acknowledgements and the handover from waiting for a member that left, died, was
+    /// Stops messages, acknowledgements and the offload from waiting for a member that left, died, was
     /// replaced or was forgotten.
     pub(crate) fn cancel_waits_for(&mut self, id: MemberId) {
         self.notify_messenger_gone(id, self.member_table.liveness(id) == Some(Liveness::Left));
         self.acks.handle_gone(id);
-        self.handover.handle_gone(id);
+        self.leaving_entries.handle_gone(id);
     }
 }

@@ -88,9 +88,9 @@ impl Gossip {
             self.rumors.handle_response(from, received.rumor);
         }
         if entry.value.len() > self.config.limits.value_bytes_max {
-            self.handoff.pulls.handle_oversized(now.mono, hash.key_hash, Some(entry.version));
+            self.holder_writes.pulls.handle_oversized(now.mono, hash.key_hash, Some(entry.version));
         } else {
-            self.handoff.pulls.handle_entry(now.mono, hash.key_hash, entry.version);
+            self.holder_writes.pulls.handle_entry(now.mono, hash.key_hash, entry.version);
         }
         if !self.admit_entry(now, received, &hash) {
             return false;
@@ -192,7 +192,7 @@ impl Gossip {
             self.catch_up.record_entry(now.mono, stored.version.stamp.second());
         }
         self.acknowledge_entry(now, &stored);
-        self.notify_handover_of_entry(now, &stored, rumor);
+        self.notify_offload_of_entry(now, &stored, rumor);
         // The tree spreads a relayed entry. Without a hop, an entry only ends the rumor of the version that it replaces.
         let hop = match source {
             Source::Relay(_) => None,

@@ -25,7 +25,6 @@ mod ephemeral;
 mod fetching;
 mod forming;
 mod frames;
-mod handover;
 mod handshakes;
 mod header_flags;
 mod health;
@@ -33,6 +32,7 @@ mod heartbeats;
 mod history;
 mod inbound;
 mod leave;
+mod leaving_entries;
 mod liveness_connections;
 mod locks;
 mod logging;
@@ -83,7 +83,7 @@ pub use crate::membership::blocked::{BlockReport, OwnBlocks};
 use crate::membership::detector::Detector;
 use crate::membership::join::Join;
 use crate::replication::acks::ReplicationAcks;
-use crate::replication::handover::Handover;
+use crate::replication::leaving_entries::LeavingEntries;
 use crate::replication::relay::Relay;
 use crate::replication::rumors::Rumors;
 use crate::replication::staleness::Staleness;
@@ -215,12 +215,12 @@ pub struct Gossip {
     health: Health,
     catch_up: CatchUp,
     leave: Leave,
-    handover: Handover,
+    leaving_entries: LeavingEntries,
     /// The member from which the state was last downloaded, and the address used. A seed may be reached at an
     /// address other than the one it advertises.
     pull_source: Option<(MemberId, SocketAddr)>,
     locking: locks::Locking,
-    handoff: locks::Handoff,
+    holder_writes: locks::HolderWrites,
     risk_scan: quorum_risk::RiskScan,
     loopback: loopback::Loopback,
     /// Whether this member has stopped because of a name conflict.
@@ -299,10 +299,10 @@ impl Gossip {
             health: Health::new(&config),
             catch_up: CatchUp::new(&config),
             leave: Leave::No,
-            handover: Handover::new(&config),
+            leaving_entries: LeavingEntries::new(&config),
             pull_source: None,
             locking: locks::Locking::new(locks),
-            handoff: locks::Handoff::default(),
+            holder_writes: locks::HolderWrites::default(),
             risk_scan: quorum_risk::RiskScan::default(),
             loopback: loopback::Loopback::default(),
             conflicted: false,
@@ -334,11 +334,11 @@ impl Gossip {
         self.catch_up.deadline() => self.catch_up_timeout(now),
         self.with_view(|view| self.forming.deadline(view, &self.locking.locks))
             => self.with_lock_input(now, Forming::handle_timeout),
-        self.handoff.deadline() => self.handoff_timeout(now),
+        self.holder_writes.deadline() => self.holder_writes_timeout(now),
         self.split_brain_deadline() => self.split_brain_timeout(now),
         self.discards.deadline() => self.log_discards(),
         self.blocked.deadline() => self.blocked_timeout(now),
-        self.handover.deadline() => self.handover_timeout(now),
+        self.leaving_entries.deadline() => self.offload_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),
         // These timers need no handler. They only make the host call `poll_output`, which sends the relay
         // tree's datagrams and emits the batches to save to disk.
@@ -475,7 +475,7 @@ impl Gossip {
             .tables()
             .into_iter()
             .chain(self.health.tables())
-            .chain(self.handoff.tables())
+            .chain(self.holder_writes.tables())
             .chain(self.notice_limiter.tables());
         let never_synced =
             ("members never synchronised", self.staleness.never_synced(), self.config.limits.members_max);

@@ -14,7 +14,7 @@ impl Gossip {
     pub(super) fn spread_own(&mut self, now: Now, entry: Arc<Entry>) -> bool {
         let id = self.store.rumor_of(&entry);
         self.extend_leave(now);
-        self.notify_handover_of_entry(now, &entry, id);
+        self.notify_offload_of_entry(now, &entry, id);
         let record = Record::Entry(entry.clone());
         if self.relay.carries(&record)
             || self.relay.should_batch_large_entry(now.mono, &record, &self.member_table)

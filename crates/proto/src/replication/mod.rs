@@ -3,8 +3,8 @@
 //! Each module is a component of the engine. It may import `shared` and `algorithms`, but no other component.
 
 pub(crate) mod acks;
-pub(crate) mod handoff;
-pub(crate) mod handover;
+pub(crate) mod holder_writes;
+pub(crate) mod leaving_entries;
 pub mod relay;
 pub mod rumors;
 pub(crate) mod staleness;

@@ -77,7 +77,7 @@ impl Rule for RepairRule {
     fn symptoms(self) -> &'static [&'static str] {
         match self {
             RepairRule::Lists | RepairRule::Whole => &["roots differ", "views not full"],
-            RepairRule::Handover => &["writes are lost"],
+            RepairRule::Offload => &["writes are lost"],
             RepairRule::Lifetimes => &["before the end of its lifetime", "roots are equal", "roots differ"],
             RepairRule::Present | RepairRule::Vouched | RepairRule::Skipped => &["instead of"],
             RepairRule::Ranking => &[" follows ", " reads ", " counts "],

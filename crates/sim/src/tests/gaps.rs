@@ -183,18 +183,18 @@ fn write_and_leave(s: &mut Sides, bytes: usize) {
 }
 
 #[test]
-fn a_handover_to_a_member_without_room_erases_nothing() {
-    fn hand_over(s: &mut Sides, limits: fn(&mut Config)) {
+fn an_offload_to_a_member_without_room_erases_nothing() {
+    fn offload(s: &mut Sides, limits: fn(&mut Config)) {
         s.limit(limits);
         s.restart(ALL);
         write_and_leave(s, 3_000);
     }
-    assert_eq!(lost(|s| hand_over(s, |config| config.limits.entries_max = 10), None), [0, 0]);
-    assert_eq!(lost(|s| hand_over(s, |config| config.limits.value_bytes_max = 2_000), None), [0, 0]);
+    assert_eq!(lost(|s| offload(s, |config| config.limits.entries_max = 10), None), [0, 0]);
+    assert_eq!(lost(|s| offload(s, |config| config.limits.value_bytes_max = 2_000), None), [0, 0]);
 }
 
 #[test]
-fn a_handover_that_runs_out_of_time_erases_nothing() {
+fn an_offload_that_runs_out_of_time_erases_nothing() {
     let gap = |s: &mut Sides| {
         // The limit leaves room for datagrams, but not for all values.
         let mut slow = s.config.clone();
@@ -230,7 +230,7 @@ fn the_last_row_of_a_writer_erases_nothing_on_a_member_that_missed_its_writes() 
     assert_eq!([None, Some(RepairRule::ProvenRows)].map(lost), [false, true]);
 }
 
-/// Member 2 misses an overwrite whose writer is lost. The first writer then hands over to a member that is still
+/// Member 2 misses an overwrite whose writer is lost. The first writer then offloads to a member that is still
 /// downloading, and omits the overwritten keys.
 #[test]
 fn the_last_row_of_a_writer_erases_nothing_on_a_member_that_is_still_downloading() {

@@ -25,9 +25,9 @@ fn no_write_of_a_leaving_member_is_lost_silently() {
 }
 
 #[test]
-fn a_leave_without_a_hand_over_is_noticed() {
+fn a_leave_without_an_offload_is_noticed() {
     assert!(
-        play_without(0..20, 1, Some(RepairRule::Handover), |seed, without| leaves::run(seed, without, None))
+        play_without(0..20, 1, Some(RepairRule::Offload), |seed, without| leaves::run(seed, without, None))
             .failed
             > 0
     );

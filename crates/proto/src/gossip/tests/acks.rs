@@ -306,7 +306,7 @@ fn only_calls_that_wait_for_datagrams_are_reported_to_the_host() {
 }
 
 #[test]
-fn a_leaving_peer_declines_a_handover_right_after_a_change_of_tags() {
+fn a_leaving_peer_declines_an_offload_right_after_a_change_of_tags() {
     let mut net = World::joined(3);
     net.run(secs(5));
     // Only the first member stays, and the writer cannot reach it.
@@ -363,10 +363,12 @@ fn a_leaving_member_makes_one_offer_per_timeout_to_a_peer_whose_gap_keeps_growin
     let mut world = World::joined(2);
     let peer = world.id(1);
     let offers = world.command(0, |g, now| {
-        g.handover.record_sender(peer, true);
-        g.handover.begin(now.mono, Duration::from_secs(2), &g.member_table);
+        g.leaving_entries.record_sender(peer, true);
+        g.leaving_entries.begin(now.mono, Duration::from_secs(2), &g.member_table);
         let offers_at = |g: &mut Gossip, at| {
-            g.handover.take_catch_up_offers(at, wait, &GapReport::default(), &[], &g.member_table).len()
+            g.leaving_entries
+                .take_catch_up_offers(at, wait, &GapReport::default(), &[], &g.member_table)
+                .len()
         };
         let mut offers = vec![offers_at(g, now.mono)];
         for gap in 1..=3 {

@@ -143,7 +143,7 @@ pub struct Transfer {
     backlog: Option<(Mono, Mono)>,
     /// Counts the frames sent for large records and messages, to schedule the streams fairly.
     frames_sent: u64,
-    /// If set, large records are served only to this peer, so that a leaving member can hand them over
+    /// If set, large records are served only to this peer, so that a leaving member can offload them
     /// quickly.
     reserved: Option<MemberId>,
     value_bytes_max: usize,

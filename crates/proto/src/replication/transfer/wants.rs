@@ -99,7 +99,7 @@ impl Transfer {
         if is_new {
             want.strikes = 0;
         }
-        // Retry soon, because a peer that was busy before may now be handing the record over (`J5`).
+        // Retry soon, because a peer that was busy before may now be offloading the record (`J5`).
         if is_new || repair {
             want.request_at = want.request_at.min(at + RETRY_DELAY);
         }

@@ -247,8 +247,8 @@ pub enum RepairRule {
     Lists,
     /// `S8`: if a difference persists, anti-entropy exchanges every record in the differing buckets.
     Whole,
-    /// `J5`: a leaving member hands its writes over to a member that stays.
-    Handover,
+    /// `J5`: a leaving member offloads its writes to a member that stays.
+    Offload,
     /// Values that expired too early, because the local clock was ahead, are restored.
     Lifetimes,
     /// `J1`: a member that has downloaded no entries becomes ready only after comparing its state with a

@@ -4,7 +4,7 @@
 //! the key was deleted. A wrong row would erase data on all members, so rows come only from evidence:
 //!
 //! - The store was compared with the writer itself, and lacked nothing.
-//! - The store has confirmed all entries that the writer handed over when it left.
+//! - The store has confirmed all entries that the writer offloaded when it left.
 //! - The store has replaced the value.
 //! - The store has all entries of a peer that had the row.
 

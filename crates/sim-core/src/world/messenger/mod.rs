@@ -42,7 +42,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// heals in time.
 const BREAK_CHANCE: f64 = 0.3;
 /// Time to hand something from one thread of a process to another.
-const HAND_OVER: Duration = Duration::from_micros(20);
+const THREAD_SWITCH: Duration = Duration::from_micros(20);
 
 /// The messenger of one host, and when it has to be called.
 pub(super) struct HostMessenger {
@@ -194,13 +194,13 @@ impl World {
         let now = self.clock(host).mono;
         let Some(own) = self.hosts[host].messenger.as_mut() else { return };
         let wait = if own.messenger.needs_tick(now) {
-            HAND_OVER
+            THREAD_SWITCH
         } else if own.view_changed && own.view_read_at.is_some() {
             VIEW_INTERVAL_MIN
         } else if own.messenger.deadline() == Mono::FAR {
             return;
         } else {
-            own.messenger.deadline().since(now).max(HAND_OVER)
+            own.messenger.deadline().since(now).max(THREAD_SWITCH)
         };
         let at = self.now + wait;
         if at < own.due {
@@ -256,7 +256,7 @@ impl World {
                 let own = self.message_streams.opened.get(&(host, to)).copied();
                 if let Some(own) = own.filter(|own| self.message_streams.all[own].opener.stream == stream) {
                     self.drain_stream(own);
-                    let after = self.message_streams.all[&own].last_forth.max(self.now) + HAND_OVER;
+                    let after = self.message_streams.all[&own].last_forth.max(self.now) + THREAD_SWITCH;
                     self.queue.push(after, SimEvent::MessageStreamEnd { stream: own, since: after });
                 }
             }
@@ -612,7 +612,7 @@ impl World {
 
     fn report_stream_end(&mut self, host: usize, runs: u64, lost: LostStream) {
         self.print_logs(host, || format!("loses {lost:?}"));
-        self.queue.push(self.now + HAND_OVER, SimEvent::MessageStreamLost { host, runs, lost });
+        self.queue.push(self.now + THREAD_SWITCH, SimEvent::MessageStreamLost { host, runs, lost });
     }
 
     pub(super) fn lose_message_stream(&mut self, host: usize, runs: u64, lost: LostStream) {
@@ -661,7 +661,7 @@ impl World {
             if !drops {
                 self.drain_stream(stream);
             }
-            let after = if drops { self.now } else { sent.max(self.now) } + HAND_OVER;
+            let after = if drops { self.now } else { sent.max(self.now) } + THREAD_SWITCH;
             self.queue.push(after, SimEvent::MessageStreamEnd { stream, since: after });
         }
     }

@@ -82,7 +82,7 @@ fn the_survivor_of_a_scale_down_after_a_pause_waits_for_no_directory() {
 }
 
 #[test]
-fn a_leaving_voter_also_hands_over_the_updates_of_a_live_writer() {
+fn a_leaving_voter_also_offloads_the_updates_of_a_live_writer() {
     let (mut deployment, hosts) = with_paused_voter(1, 3, true);
     resume(&mut deployment, hosts[2]);
     leave(&mut deployment, hosts[0]);
@@ -92,7 +92,7 @@ fn a_leaving_voter_also_hands_over_the_updates_of_a_live_writer() {
 }
 
 #[test]
-fn a_graceful_leave_whose_handover_fails_still_counts_as_a_loss() {
+fn a_graceful_leave_whose_offload_fails_still_counts_as_a_loss() {
     for case @ (has_disks, is_full) in [(false, false), (false, true), (true, false), (true, true)] {
         let (mut deployment, hosts) = with_paused_voter(1, 2, has_disks);
         resume(&mut deployment, hosts[1]);
@@ -139,7 +139,7 @@ fn a_member_that_restarts_with_a_higher_limit_updates_beside_full_and_stale_vote
 }
 
 #[test]
-fn a_handover_ends_a_wait_for_directories_that_has_begun() {
+fn an_offload_ends_a_wait_for_directories_that_has_begun() {
     let (mut deployment, hosts) = with_paused_voter(1, 5, true);
     hosts[..3].iter().for_each(|host| leave(&mut deployment, *host));
     resume(&mut deployment, hosts[4]);

@@ -7,8 +7,8 @@ mod deployment;
 mod exits;
 mod fault_free;
 mod founding;
-mod handoffs;
 mod history;
+mod holder_writes;
 mod reads;
 mod seeds;
 mod servers;
@@ -35,7 +35,7 @@ pub fn run_many(seeds: Range<u64>, threads: usize, options: &RunOptions) -> Summ
             Kind::Random => run(seed, options),
             Kind::Deployments => deployment::run(seed, options.trace),
             Kind::Foundings => founding::run(seed, options),
-            Kind::Reads => handoffs::run(seed, options),
+            Kind::Reads => holder_writes::run(seed, options),
             Kind::Exits => exits::run(seed, options),
             Kind::Seeds => seeds::run(seed, options),
             Kind::Maintenance => maintenance::run(seed, options),

@@ -13,7 +13,7 @@ use crate::shared::saved_rows::SavedPeer;
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone))]
 pub(in crate::coordination::forming) struct Memory {
-    /// The saved peers that had left. They handed their writes over, so their directories are not awaited.
+    /// The saved peers that had left. They offloaded their writes, so their directories are not awaited.
     pub left: BTreeSet<MemberId>,
     /// The IP addresses of the other saved peers.
     hosts: BTreeSet<IpAddr>,

@@ -290,7 +290,7 @@ fn messages() -> Vec<Message> {
             ranges: vec![ListRange { first: 0, last: 400, tags: Vec::new() }],
         },
     ];
-    messages.extend(handoff_messages(id));
+    messages.extend(holder_writes_messages(id));
     messages.extend(
         lock_bodies()
             .into_iter()
@@ -317,7 +317,7 @@ fn encoded_messages_match_the_test_vectors() {
     assert_up_to_date("src/shared/wire/tests/vectors.txt", &found);
 }
 
-fn handoff_messages(member: MemberId) -> [Message; 8] {
+fn holder_writes_messages(member: MemberId) -> [Message; 8] {
     let write = KeyVersion { key_hash: 1, version: Version { stamp: Stamp(2), writer: member } };
     let row = |position, required| WriteRow { position, left_ms: 3, member, required };
     let rows = vec![row(5, Required::Write(write)), row(6, Required::Log(200))];

@@ -195,7 +195,7 @@ impl Run {
             self.stop(host, stop);
         }
         self.fleet.wait(SHUTDOWN_DELAY * 4);
-        let new = self.hand_over_to_new_servers(last);
+        let new = self.move_to_new_servers(last);
         if reuses_address {
             if self.fleet.has_disk(last) {
                 self.fleet.users.world.empty_disk(last, Duration::from_millis(5));
@@ -210,7 +210,7 @@ impl Run {
     }
 
     /// Starts members on the spare hosts, and lets the member of `last` leave. Returns those hosts.
-    fn hand_over_to_new_servers(&mut self, last: usize) -> Vec<usize> {
+    fn move_to_new_servers(&mut self, last: usize) -> Vec<usize> {
         let new = Vec::from_iter((self.fleet.plan.members..).take(SPARE_HOSTS));
         for &host in &new {
             self.fleet.move_to_new_server(&[host]);

@@ -128,7 +128,7 @@ impl ColdStart {
         self.wait = Some(Wait::after_absence(now, given_up));
     }
 
-    /// Ends the wait of a running member, because `from` has handed over the updates that it had missed.
+    /// Ends the wait of a running member, because `from` has offloaded the updates that it had missed.
     pub fn record_catch_up(&mut self, now: Now, from: MemberId) {
         if let Some(wait) = self.wait.as_mut().filter(|wait| wait.is_running) {
             wait.record_merged_voucher(now, from);

@@ -1,6 +1,6 @@
 //! Owns the fact that this member may have missed updates (`U8`, `U13`).
 //!
-//! An absence or a copy of a stale peer opens a [`Gap`], and a match or a handover closes it. Until then this member
+//! An absence or a copy of a stale peer opens a [`Gap`], and a match or an offload closes it. Until then this member
 //! is *stale*, and the locks try to keep stale members from forming a quorum (`L27`). Where they cannot, updates wait
 //! for the members or directories that have the missed updates. If there are none, this member reports a possible loss.
 
@@ -30,7 +30,7 @@ const REPORT_TTL: Duration = Duration::from_secs(3_600);
 #[cfg_attr(feature = "explore", derive(Clone))]
 pub struct MissedUpdates {
     gap: Option<Box<Gap>>,
-    /// Changes whenever the gap opens or grows, so that a handover that began earlier does not close it. Never 0 then.
+    /// Changes whenever the gap opens or grows, so that an offload that began earlier does not close it. Never 0 then.
     gap_number: u32,
     /// The number of the last gap for which locks have waited (`S15`).
     gap_awaited_by_locks: u32,

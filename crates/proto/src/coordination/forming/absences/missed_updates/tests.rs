@@ -158,7 +158,7 @@ fn a_member_vouches_only_for_a_group_that_it_has_followed_without_a_loss() {
 }
 
 #[test]
-fn a_handover_from_before_the_latest_absence_closes_no_gap() {
+fn an_offload_from_before_the_latest_absence_closes_no_gap() {
     let (mut missed, member_table, report) = (returned(), member_table(&[2, 3]), GapReport::default());
     let earlier = missed.handle_offer(MemberId(3), 0, &report, &member_table);
     missed.record_gap(

@@ -1,10 +1,10 @@
-//! Makes sure that a leaving member's entries survive, by handing them over to a member that stays, the
+//! Makes sure that a leaving member's entries survive, by *offloading* them to a member that stays, the
 //! *target* (`J5`). This covers the entries that no live writer would replicate after the leave. The leaving
 //! member asks the target which entries it has (POLL), and offers it the missing ones (IHAVE).
 //!
-//! At each [deadline](Handover::deadline) the engine calls [`Handover::review_target`], sends what
-//! [`Handover::poll_request`] returns while it has bandwidth, sends [`Handover::take_catch_up_offers`], and then
-//! calls [`Handover::schedule`].
+//! At each [deadline](LeavingEntries::deadline) the engine calls [`LeavingEntries::review_target`], sends what
+//! [`LeavingEntries::poll_request`] returns while it has bandwidth, sends [`LeavingEntries::take_catch_up_offers`],
+//! and then calls [`LeavingEntries::schedule`].
 
 mod catch_up;
 mod target;
@@ -15,7 +15,7 @@ use std::time::Duration;
 use hearsay_base::RoundTrips;
 
 use self::catch_up::CatchUps;
-use self::target::HandoverTarget;
+use self::target::OffloadTarget;
 use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::entry::{Entry, Version};
@@ -29,36 +29,36 @@ use crate::time::{Mono, Now, Second, Stamp};
 /// heartbeats with about half as many.
 const MATCHED_PEERS_MAX: usize = 8;
 
-/// Interval between progress checks while the handover target has not confirmed all entries.
+/// Interval between progress checks while the offload target has not confirmed all entries.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// An entry that the handover target has not confirmed is offered again after this multiple of the response
+/// An entry that the offload target has not confirmed is offered again after this multiple of the response
 /// timeout.
 const OFFER_INTERVAL_FACTOR: u32 = 4;
-/// Another handover target is chosen if the current one stays silent for this long after an offer was due to
+/// Another offload target is chosen if the current one stays silent for this long after an offer was due to
 /// be repeated.
 const TARGET_TIMEOUT: Duration = Duration::from_millis(250);
-/// Once this many peers have declined the handover because they are leaving too, the leave is announced
+/// Once this many peers have declined the offload because they are leaving too, the leave is announced
 /// immediately. Otherwise, when all members leave, each would have to try every other one.
 const DECLINING_PEERS_MAX: usize = 3;
-/// One entry may be on offer to the handover target for each this many bytes per second of the bandwidth
+/// One entry may be on offer to the offload target for each this many bytes per second of the bandwidth
 /// limit. This keeps repeated offers to a small share of the bandwidth.
 const BANDWIDTH_PER_OFFER: u64 = 4_000;
-/// Lower and upper bound of the limit on entries that are offered to the handover target at a time. The upper
+/// Lower and upper bound of the limit on entries that are offered to the offload target at a time. The upper
 /// bound is the number of missing entries that the target can remember, to confirm them on arrival.
 const PENDING_OFFERS_LIMIT_RANGE: (u64, u64) = (16, 1_000);
 /// Encoded size of an entry's ID, in bytes.
 const ID_BYTES: usize = 6;
-/// Bytes that a handover datagram needs besides the entry IDs: the POLL and IHAVE headers, and the ID of this
+/// Bytes that an offload datagram needs besides the entry IDs: the POLL and IHAVE headers, and the ID of this
 /// member's record.
 const POLL_OVERHEAD_BYTES: usize = 16;
 
-/// How long a peer may stay silent before the handover continues without it. `wait` is the response timeout.
+/// How long a peer may stay silent before the offload continues without it. `wait` is the response timeout.
 fn silence_max(wait: Duration) -> Duration {
     wait * OFFER_INTERVAL_FACTOR + TARGET_TIMEOUT
 }
 
-/// Read access to this member's entries for the handover. The engine implements it.
-pub trait HandoverEntries {
+/// Read access to this member's entries for the offload. The engine implements it.
+pub trait StoredEntries {
     /// The IDs of the entries that pass `filter`, among those written in or after the second `from`. Values
     /// written by `setDefault` are included whatever their age.
     fn ids_from(&self, from: Second, filter: impl Fn(Version) -> bool) -> impl Iterator<Item = RumorId>;
@@ -76,22 +76,22 @@ pub trait HandoverEntries {
     fn is_written_by(&self, version: Version, id: MemberId) -> bool;
 }
 
-/// Hands this member's entries over to a peer when it leaves. Before the leave, it tracks which peers already
+/// Offloads this member's entries to a peer when it leaves. Before the leave, it tracks which peers already
 /// have which entries.
-pub struct Handover {
+pub struct LeavingEntries {
     matches: MatchedPeers,
     inherited: InheritedWrites,
     /// The peers whose last datagram said that they are stale, and that they have room.
     stale_peers: BTreeSet<MemberId>,
-    /// The handover in progress. `None` unless this member is leaving and the handover has time left.
-    active: Option<Box<ActiveHandover>>,
-    /// Maximum number of entry IDs that one POLL asks the handover target about.
+    /// The offload in progress. `None` unless this member is leaving and the offload has time left.
+    active: Option<Box<Offload>>,
+    /// Maximum number of entry IDs that one POLL asks the offload target about.
     poll_ids_max: usize,
-    /// Maximum number of entries that are offered to the handover target and not confirmed yet.
+    /// Maximum number of entries that are offered to the offload target and not confirmed yet.
     offers_max: usize,
 }
 
-/// The peers whose entries recently matched this member's. Entries from before a match need no handover to
+/// The peers whose entries recently matched this member's. Entries from before a match need no offload to
 /// that peer.
 #[derive(Default)]
 struct MatchedPeers {
@@ -107,7 +107,7 @@ impl MatchedPeers {
     /// Records an entry that has just arrived. The matched peers may lack it, so each match is moved back to
     /// the time of the entry's timestamp.
     fn record_entry(&mut self, now: Now, entry: &Entry) {
-        // Skip two kinds of entry with old timestamps: `setDefault` values, which are always handed over, and
+        // Skip two kinds of entry with old timestamps: `setDefault` values, which are always offloaded, and
         // ephemeral values, which were only renewed.
         if !entry.version.stamp.is_default() && !entry.is_ephemeral() {
             let second = entry.version.stamp.second();
@@ -126,7 +126,7 @@ impl MatchedPeers {
     }
 }
 
-/// The entries that leaving peers have handed over to this member, as the newest timestamp per writer. This
+/// The entries that leaving peers have offloaded to this member, as the newest timestamp per writer. This
 /// member must pass them on if it leaves too, even if it has not yet learned that their writer has left.
 #[derive(Default)]
 struct InheritedWrites(BTreeMap<MemberId, Stamp>);
@@ -139,13 +139,13 @@ impl InheritedWrites {
         }
     }
 
-    /// Whether this member must hand over the entry with this version when it leaves. Besides its own and
+    /// Whether this member must offload the entry with this version when it leaves. Besides its own and
     /// inherited entries, that includes those of writers that are gone, because it may hold the only copy.
-    fn must_hand_over(
+    fn must_offload(
         &self,
         version: Version,
         member_table: &MemberTable,
-        entries: &impl HandoverEntries,
+        entries: &impl StoredEntries,
     ) -> bool {
         let writer = entries.writer_of(version);
         let is_inherited = self.0.get(&writer).is_some_and(|newest| version.stamp <= *newest);
@@ -153,31 +153,31 @@ impl InheritedWrites {
     }
 }
 
-/// A handover in progress.
-struct ActiveHandover {
-    /// The ID of this member's own record, which every POLL of the handover includes. The target always has
+/// An offload in progress.
+struct Offload {
+    /// The ID of this member's own record, which every POLL of the offload includes. The target always has
     /// this record, so it answers even if it lacks all entries. The ID also marks the POLL as part of a
-    /// handover.
+    /// offload.
     mark: RumorId,
     /// The peer that receives the entries. `None` if no member stays.
-    target: Option<HandoverTarget>,
+    target: Option<OffloadTarget>,
     catch_ups: CatchUps,
     /// Members that have answered that they are leaving too.
     leaving: BTreeSet<MemberId>,
-    /// Peers that were chosen as the handover target earlier, but did not answer.
+    /// Peers that were chosen as the offload target earlier, but did not answer.
     silent: BTreeSet<MemberId>,
-    /// Members that have died or left since the last [`Handover::review_target`]. Their entries must be added
-    /// to the handover.
+    /// Members that have died or left since the last [`LeavingEntries::review_target`]. Their entries must be added
+    /// to the offload.
     gone: BTreeSet<MemberId>,
     check_at: Mono,
-    /// Until this time, the leave announcement waits for the handover target to confirm all entries. `None`
+    /// Until this time, the leave announcement waits for the offload target to confirm all entries. `None`
     /// once the time has passed.
     delays_leave_until: Option<Mono>,
     until: Mono,
 }
 
-impl ActiveHandover {
-    /// Chooses the peer to hand the entries over to. Prefers the nearest peer that recently had the same
+impl Offload {
+    /// Chooses the peer to offload the entries to. Prefers the nearest peer that recently had the same
     /// entries, then a near member, then any alive member, then a suspect.
     fn choose_target(
         &self,
@@ -197,9 +197,9 @@ impl ActiveHandover {
     }
 }
 
-impl Handover {
-    pub fn new(config: &Config) -> Handover {
-        Handover {
+impl LeavingEntries {
+    pub fn new(config: &Config) -> LeavingEntries {
+        LeavingEntries {
             matches: MatchedPeers::default(),
             inherited: InheritedWrites::default(),
             stale_peers: BTreeSet::new(),
@@ -211,9 +211,9 @@ impl Handover {
         }
     }
 
-    /// Starts handing over this member's entries. `timeout` is the time limit of the whole leave.
+    /// Starts offloading this member's entries. `timeout` is the time limit of the whole leave.
     pub fn begin(&mut self, now: Mono, timeout: Duration, member_table: &MemberTable) {
-        self.active = Some(Box::new(ActiveHandover {
+        self.active = Some(Box::new(Offload {
             mark: member_table.hasher().member_rumor(&member_table.me().profile),
             target: None,
             catch_ups: CatchUps::default(),
@@ -226,7 +226,7 @@ impl Handover {
         }));
     }
 
-    /// Whether the handover has begun and has not finished.
+    /// Whether the offload has begun and has not finished.
     pub fn is_running(&self) -> bool {
         self.active.is_some()
     }
@@ -241,15 +241,15 @@ impl Handover {
         active.target.as_ref().filter(|target| target.has_confirmed_all()).map(|target| target.id)
     }
 
-    /// Whether the handover target or a stale peer may still lack some of this member's entries.
+    /// Whether the offload target or a stale peer may still lack some of this member's entries.
     pub fn is_pending(&self) -> bool {
         self.active.as_ref().is_some_and(|active| active.check_at != Mono::FAR)
     }
 
-    /// Whether the leave announcement must wait for the handover. If the handover target is still joining, it
+    /// Whether the leave announcement must wait for the offload. If the offload target is still joining, it
     /// would stop downloading the state from a member that has left.
     pub fn delays_leave(&self) -> bool {
-        let delays = |active: &ActiveHandover| {
+        let delays = |active: &Offload| {
             active.delays_leave_until.is_some() && active.leaving.len() < DECLINING_PEERS_MAX
         };
         self.is_pending() && self.active.as_deref().is_some_and(delays)
@@ -263,11 +263,11 @@ impl Handover {
         self.active.as_ref().map_or(Mono::FAR, |active| active.check_at.min(active.until))
     }
 
-    /// Finishes a running handover, and returns the number of writes that may be lost.
+    /// Finishes a running offload, and returns the number of writes that may be lost.
     pub fn finish(
         &mut self,
         member_table: &MemberTable,
-        entries: &impl HandoverEntries,
+        entries: &impl StoredEntries,
         is_joining: bool,
     ) -> Option<usize> {
         let active = self.active.take()?;
@@ -315,7 +315,7 @@ impl Handover {
         entry: &Entry,
         id: RumorId,
         member_table: &MemberTable,
-        entries: &impl HandoverEntries,
+        entries: &impl StoredEntries,
     ) {
         self.matches.record_entry(now, entry);
         for target in self.active.iter_mut().flat_map(|active| active.catch_ups.targets()) {
@@ -323,14 +323,14 @@ impl Handover {
         }
         if let Some(active) = &mut self.active
             && let Some(target) = &mut active.target
-            && self.inherited.must_hand_over(entry.version, member_table, entries)
+            && self.inherited.must_offload(entry.version, member_table, entries)
         {
             target.add(now.mono, id);
             active.check_at = active.check_at.min(now.mono + CHECK_INTERVAL);
         }
     }
 
-    /// Records that a member has died or left. A running handover may then need a new target, and must
+    /// Records that a member has died or left. A running offload may then need a new target, and must
     /// include that member's entries.
     pub fn handle_gone(&mut self, id: MemberId) {
         self.inherited.0.remove(&id);
@@ -355,7 +355,7 @@ impl Handover {
         }
     }
 
-    /// Handles a BUSY response. If it refers to this member's handover, the peer `from` has declined because
+    /// Handles a BUSY response. If it refers to this member's offload, the peer `from` has declined because
     /// it is leaving too.
     pub fn handle_busy(&mut self, from: MemberId, id: RumorId) {
         if let Some(active) = self.active.as_mut().filter(|active| active.mark == id) {
@@ -364,7 +364,7 @@ impl Handover {
         }
     }
 
-    /// Handles a POLL with which the leaving peer `from` may be handing over its entries. If so, this member
+    /// Handles a POLL with which the leaving peer `from` may be offloading its entries. If so, this member
     /// becomes responsible for them. If this member is leaving too, it returns a BUSY message to decline.
     pub fn handle_poll(
         &mut self,
@@ -372,7 +372,7 @@ impl Handover {
         ids: &[RumorId],
         is_leaving: bool,
         member_table: &MemberTable,
-        entries: &impl HandoverEntries,
+        entries: &impl StoredEntries,
     ) -> Option<Message> {
         let is_mark = |id: &RumorId| member_table.find_rumor(*id).is_some_and(|member| member.id() == from);
         let mark = ids.first().copied().filter(is_mark)?;
@@ -387,7 +387,7 @@ impl Handover {
     }
 
     /// Records that this member confirms an entry that arrived after the peer `to` asked about it. If that
-    /// peer is handing over its entries, this member becomes responsible for the entry.
+    /// peer is offloading its entries, this member becomes responsible for the entry.
     pub fn record_confirmed(
         &mut self,
         to: MemberId,
@@ -400,7 +400,7 @@ impl Handover {
         }
     }
 
-    /// Chooses a new handover target if the current one is gone, leaving or silent. Then queues the entries
+    /// Chooses a new offload target if the current one is gone, leaving or silent. Then queues the entries
     /// that the target may lack. `wait` is the response timeout.
     pub fn review_target(
         &mut self,
@@ -408,7 +408,7 @@ impl Handover {
         wait: Duration,
         member_table: &MemberTable,
         round_trips: &RoundTrips,
-        entries: &impl HandoverEntries,
+        entries: &impl StoredEntries,
         rng: &mut Rng,
     ) {
         // Keep the target once the leave has timed out, because a new one would have no time to confirm
@@ -418,7 +418,7 @@ impl Handover {
         active
             .target
             .take_if(|target| !member_table.is_live(target.id) || active.leaving.contains(&target.id));
-        let is_silent = |target: &HandoverTarget| {
+        let is_silent = |target: &OffloadTarget| {
             !target.has_confirmed_all() && target.answered_at + silence_max(wait) <= now
         };
         let mut is_new = false;
@@ -430,27 +430,26 @@ impl Handover {
             });
             match &mut active.target {
                 Some(target) if Some(target.id) == chosen => target.answered_at = now,
-                target => (*target, is_new) = (chosen.map(|id| HandoverTarget::new(now, id)), true),
+                target => (*target, is_new) = (chosen.map(|id| OffloadTarget::new(now, id)), true),
             }
         }
         if let Some(target) = active.target.as_mut().filter(|_| is_new || !gone.is_empty()) {
             let is_of_gone = |version| gone.iter().any(|id| entries.is_written_by(version, *id));
             let is_due = |version| {
-                self.inherited.must_hand_over(version, member_table, entries)
-                    && (is_new || is_of_gone(version))
+                self.inherited.must_offload(version, member_table, entries) && (is_new || is_of_gone(version))
             };
             let from = self.matches.first_missing_second(|id| id == target.id);
             entries.ids_from(from, is_due).for_each(|id| target.add(now, id));
         }
     }
 
-    /// Returns the next messages for the handover target, or else for a stale peer. A POLL asks which entries it has,
+    /// Returns the next messages for the offload target, or else for a stale peer. A POLL asks which entries it has,
     /// and an optional IHAVE offers entries that it lacks.
     pub fn poll_request(
         &mut self,
         now: Mono,
         wait: Duration,
-        entries: &impl HandoverEntries,
+        entries: &impl StoredEntries,
     ) -> Option<(MemberId, Vec<Message>)> {
         let active = self.active.as_deref_mut()?;
         let (target, ids, is_offer) =
@@ -477,7 +476,7 @@ impl Handover {
         Some((target.id, messages))
     }
 
-    /// Schedules the next progress check. Returns the handover target if it still has entries to confirm.
+    /// Schedules the next progress check. Returns the offload target if it still has entries to confirm.
     pub fn schedule(&mut self, now: Mono) -> Option<MemberId> {
         let active = self.active.as_deref_mut()?;
         let lacking =

@@ -1,7 +1,7 @@
 //! Exchanges the rows and the entries that a holder or the coordinator lacks (`L35`).
 
 use crate::gossip::Gossip;
-use crate::replication::handoff::{DATAGRAM_ROWS_MAX, PullContext, Pulls};
+use crate::replication::holder_writes::{DATAGRAM_ROWS_MAX, PullContext, Pulls};
 use crate::shared::budget::Class;
 use crate::shared::member::MemberId;
 use crate::shared::record::Record;
@@ -38,13 +38,13 @@ impl Gossip {
             now: now.mono,
             member_table: &self.member_table,
             rng: &mut self.rng,
-            coordinator: self.handoff.coordinator,
+            coordinator: self.holder_writes.coordinator,
             response_wait: self.detector.response_wait(None),
             lacks: &|write| lacks(&self.store, now, write),
             outbox: Vec::new(),
             abandoned: 0,
         };
-        let result = input(&mut self.handoff.pulls, &mut cx);
+        let result = input(&mut self.holder_writes.pulls, &mut cx);
         self.join.metrics.locks_before_catch_up += cx.abandoned;
         for (to, message) in cx.outbox {
             self.post(to, message, Class::Detector);
@@ -90,14 +90,14 @@ impl Gossip {
         let (me, rows_max) =
             (self.member_table.my_id(), if is_long { WRITE_ROWS_MAX } else { DATAGRAM_ROWS_MAX });
         let list = if log == LogId::own(me) {
-            let list = self.handoff.own.list(now.mono, me, (after, until), rows_max);
+            let list = self.holder_writes.own.list(now.mono, me, (after, until), rows_max);
             if list.until < until {
-                self.handoff.own.record_reader(now.mono, from, after);
+                self.holder_writes.own.record_reader(now.mono, from, after);
             }
             list
-        } else if self.coordinates_handoff() && (log.owner == me || log.scope == LogScope::Own) {
-            let known = if log.owner == me { until } else { self.handoff.pulls.listed_until(log) };
-            self.handoff.ledger.list(now.mono, log, (after, until.min(known)), rows_max)
+        } else if self.coordinates_holder_writes() && (log.owner == me || log.scope == LogScope::Own) {
+            let known = if log.owner == me { until } else { self.holder_writes.pulls.listed_until(log) };
+            self.holder_writes.ledger.list(now.mono, log, (after, until.min(known)), rows_max)
         } else {
             return;
         };
@@ -106,8 +106,8 @@ impl Gossip {
 
     pub(in crate::gossip) fn handle_writes(&mut self, now: Now, list: &WriteList) {
         let is_new = self.with_pulls(now, |pulls, cx| pulls.handle_list(cx, list));
-        if is_new && list.log.scope == LogScope::Own && self.coordinates_handoff() {
-            self.handoff.ledger.record_copy(now.mono, list);
+        if is_new && list.log.scope == LogScope::Own && self.coordinates_holder_writes() {
+            self.holder_writes.ledger.record_copy(now.mono, list);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Has the coordinator copy this member's log of writes: after a failover, and before a leave (`L35`).
 
 use crate::gossip::Gossip;
-use crate::replication::handoff::{OwnWrites, Pulls};
+use crate::replication::holder_writes::{OwnWrites, Pulls};
 use crate::shared::budget::Class;
 use crate::shared::member::MemberId;
 use crate::shared::output::LockRefusal;
@@ -24,34 +24,34 @@ impl Gossip {
     /// Notices a change of the coordinator. Call it before any message or event of the locks is taken.
     pub(in crate::gossip::locks) fn follow_coordinator(&mut self, now: Now) {
         let coordinator = self.locks_term().map(|term| term.coordinator);
-        if coordinator == self.handoff.coordinator {
+        if coordinator == self.holder_writes.coordinator {
             return;
         }
-        self.handoff.coordinator = coordinator;
+        self.holder_writes.coordinator = coordinator;
         // Only the previous coordinator could list what these grants need.
-        for request in Vec::from_iter(self.handoff.withheld.iter().map(|(request, _)| *request)) {
+        for request in Vec::from_iter(self.holder_writes.withheld.iter().map(|(request, _)| *request)) {
             self.refuse_withheld_grant(now, request, LockRefusal::MissingWrites);
         }
-        if self.coordinates_handoff() {
+        if self.coordinates_holder_writes() {
             // This member has not copied the logs that it read earlier.
-            self.handoff.pulls = Pulls::default();
+            self.holder_writes.pulls = Pulls::default();
         } else {
-            self.handoff.own.inherit(self.handoff.ledger.take_writes());
+            self.holder_writes.own.inherit(self.holder_writes.ledger.take_writes());
         }
         self.report_log(now, true);
     }
 
     /// Starts to report this member's released writes, if it has any.
     pub(super) fn report_log(&mut self, now: Now, is_for_all_locks: bool) {
-        let earlier = self.handoff.report.take().map(|pending| pending.report);
+        let earlier = self.holder_writes.report.take().map(|pending| pending.report);
         let is_for_all_locks = is_for_all_locks || earlier.is_some_and(|report| report.is_for_all_locks);
-        let Some(until) = self.handoff.own.released_until() else { return };
+        let Some(until) = self.holder_writes.own.released_until() else { return };
         let report = LogReport { until, is_for_all_locks };
-        if self.coordinates_handoff() {
+        if self.coordinates_holder_writes() {
             self.record_report(now, self.member_table.my_id(), report);
-            self.handoff.own.confirm_until(until);
+            self.holder_writes.own.confirm_until(until);
         } else {
-            self.handoff.report = Some(PendingReport { report, unanswered: 0, send_at: now.mono });
+            self.holder_writes.report = Some(PendingReport { report, unanswered: 0, send_at: now.mono });
         }
     }
 
@@ -59,11 +59,11 @@ impl Gossip {
     pub(super) fn pending_releases(&mut self, now: Now) -> Vec<WriteList> {
         if self.report_for_all_locks().is_none() {
             // A release of all locks would make unrelated locks wait for a member that may be unreachable.
-            if let Some(releases) = self.handoff.own.few_unconfirmed_releases() {
+            if let Some(releases) = self.holder_writes.own.few_unconfirmed_releases() {
                 return releases;
             }
         }
-        if self.handoff.own.has_unconfirmed_releases() {
+        if self.holder_writes.own.has_unconfirmed_releases() {
             self.report_log(now, true);
         }
         let release = |report: LogReport| {
@@ -73,23 +73,28 @@ impl Gossip {
     }
 
     fn report_for_all_locks(&self) -> Option<LogReport> {
-        self.handoff.report.as_ref().map(|pending| pending.report).filter(|report| report.is_for_all_locks)
+        self.holder_writes
+            .report
+            .as_ref()
+            .map(|pending| pending.report)
+            .filter(|report| report.is_for_all_locks)
     }
 
     pub(super) fn send_due_report(&mut self, now: Now) {
-        let Some(mut pending) = self.handoff.report.take_if(|pending| pending.send_at <= now.mono) else {
+        let Some(mut pending) = self.holder_writes.report.take_if(|pending| pending.send_at <= now.mono)
+        else {
             return;
         };
-        if self.handoff.own.released_until().is_none() {
+        if self.holder_writes.own.released_until().is_none() {
             return;
         }
-        let wait = self.detector.response_wait(self.handoff.coordinator);
+        let wait = self.detector.response_wait(self.holder_writes.coordinator);
         pending.send_at = now.mono + wait * (1 << pending.unanswered.min(DOUBLINGS_MAX));
         pending.unanswered = pending.unanswered.saturating_add(1);
-        if let Some(coordinator) = self.handoff.coordinator {
+        if let Some(coordinator) = self.holder_writes.coordinator {
             self.post(coordinator, Message::WritesReport(pending.report), Class::Detector);
         }
-        self.handoff.report = Some(pending);
+        self.holder_writes.report = Some(pending);
     }
 
     fn record_report(&mut self, now: Now, member: MemberId, report: LogReport) {
@@ -99,28 +104,29 @@ impl Gossip {
     }
 
     pub(in crate::gossip) fn handle_writes_report(&mut self, now: Now, from: MemberId, report: LogReport) {
-        if !self.coordinates_handoff() {
+        if !self.coordinates_holder_writes() {
             return;
         }
         self.record_report(now, from, report);
-        self.handoff.pulls.begin(now.mono, LogId::own(from), report.until);
-        if self.handoff.pulls.has(LogId::own(from), report.until) {
+        self.holder_writes.pulls.begin(now.mono, LogId::own(from), report.until);
+        if self.holder_writes.pulls.has(LogId::own(from), report.until) {
             self.post(from, Message::WritesCopied(report), Class::Detector);
         }
     }
 
     pub(in crate::gossip) fn handle_writes_copied(&mut self, from: MemberId, report: LogReport) {
-        if self.handoff.coordinator == Some(from) {
-            self.handoff.report.take_if(|pending| pending.report == report);
+        if self.holder_writes.coordinator == Some(from) {
+            self.holder_writes.report.take_if(|pending| pending.report == report);
             if report.is_for_all_locks {
-                self.handoff.own.confirm_until(report.until);
+                self.holder_writes.own.confirm_until(report.until);
             }
         }
     }
 
     /// Records that a peer has requested rows or entries. If it is the coordinator, the copy is in progress.
     pub(super) fn record_copy_progress(&mut self, from: MemberId) {
-        if let Some(pending) = self.handoff.report.as_mut().filter(|_| self.handoff.coordinator == Some(from))
+        if let Some(pending) =
+            self.holder_writes.report.as_mut().filter(|_| self.holder_writes.coordinator == Some(from))
         {
             pending.unanswered = 0;
         }
@@ -128,7 +134,7 @@ impl Gossip {
 
     /// Whether a leaving member must keep running, because the coordinator is still copying its writes.
     pub(in crate::gossip) fn awaits_copy_of_writes(&self) -> bool {
-        self.handoff.report.as_ref().is_some_and(|pending| pending.unanswered < UNANSWERED_REPORTS_MAX)
-            && self.handoff.coordinator.is_some_and(|id| self.member_table.is_live(id))
+        self.holder_writes.report.as_ref().is_some_and(|pending| pending.unanswered < UNANSWERED_REPORTS_MAX)
+            && self.holder_writes.coordinator.is_some_and(|id| self.member_table.is_live(id))
     }
 }

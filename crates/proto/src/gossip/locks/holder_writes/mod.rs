@@ -1,5 +1,5 @@
-//! Connects the [handoff of writes](crate::replication::handoff) to the locks: adds the writes to releases and
-//! grants, and withholds a grant until this member has them (`L35`).
+//! Connects the [writes of lock holders](crate::replication::holder_writes) to the locks: adds the writes to
+//! releases and grants, and withholds a grant until this member has them (`L35`).
 
 mod fetch;
 mod grants;
@@ -12,7 +12,7 @@ use hearsay_locks::types::LockKey;
 use hearsay_locks::{Body, LockMessage};
 
 use crate::gossip::Gossip;
-use crate::replication::handoff::{Ledger, OwnWrites, Pulls};
+use crate::replication::holder_writes::{Ledger, OwnWrites, Pulls};
 use crate::shared::budget::{BACKLOG_DELAY_MAX, Class};
 use crate::shared::entry::Entry;
 use crate::shared::member::MemberId;
@@ -25,7 +25,7 @@ use report::PendingReport;
 /// How long a try-lock waits for the writes of earlier holders.
 const TRY_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A lock request that takes part in the handoff.
+/// A lock request whose writes are passed from holder to holder.
 struct Request {
     lock: LogScope,
     timeout_at: Mono,
@@ -34,7 +34,7 @@ struct Request {
 }
 
 #[derive(Default)]
-pub(in crate::gossip) struct Handoff {
+pub(in crate::gossip) struct HolderWrites {
     own: OwnWrites,
     ledger: Ledger,
     pub pulls: Pulls,
@@ -51,7 +51,7 @@ fn scope_of(lock: LockKey) -> LogScope {
     LogScope::Lock(lock as u64)
 }
 
-impl Handoff {
+impl HolderWrites {
     pub(super) fn track(&mut self, now: Mono, request: u64, lock: LockKey, timeout: Duration) {
         let timeout_at = now + if timeout.is_zero() { TRY_LOCK_TIMEOUT } else { timeout };
         self.requests.insert(request, Request { lock: scope_of(lock), timeout_at, lists: Vec::new() });
@@ -81,38 +81,39 @@ impl Gossip {
     /// Reports that the application has learned of this grant only now, so that the next holder does not wait for
     /// its earlier writes.
     pub fn begin_hold(&mut self, request: u64) {
-        if self.handoff.own.is_held(request) {
-            self.handoff.own.begin_hold(request);
+        if self.holder_writes.own.is_held(request) {
+            self.holder_writes.own.begin_hold(request);
         }
     }
 
     pub(in crate::gossip) fn record_write_under_locks(&mut self, now: Now, entry: &Entry) {
-        if self.handoff.own.holds_any() {
+        if self.holder_writes.own.holds_any() {
             let write = KeyVersion { key_hash: self.store.key_hash_of_write(entry), version: entry.version };
-            self.handoff.own.record_write(now.mono, self.member_table.my_id(), write);
+            self.holder_writes.own.record_write(now.mono, self.member_table.my_id(), write);
         }
     }
 
-    fn coordinates_handoff(&self) -> bool {
-        self.handoff.coordinator == Some(self.member_table.my_id())
+    fn coordinates_holder_writes(&self) -> bool {
+        self.holder_writes.coordinator == Some(self.member_table.my_id())
     }
 
-    /// Hands over the writes under a lock. Call it before the locks release that lock.
+    /// Passes on the writes under a lock. Call it before the locks release that lock.
     pub(super) fn release_writes(&mut self, now: Now, request: u64) {
-        let lock = self.handoff.requests.get(&request).map(|request| request.lock);
-        let release = lock
-            .and_then(|lock| self.handoff.own.release(now.mono, self.member_table.my_id(), request, lock));
-        self.handoff.forget(request);
+        let lock = self.holder_writes.requests.get(&request).map(|request| request.lock);
+        let release = lock.and_then(|lock| {
+            self.holder_writes.own.release(now.mono, self.member_table.my_id(), request, lock)
+        });
+        self.holder_writes.forget(request);
         match release {
-            Some(release) if self.coordinates_handoff() => self.record_release(now, &release),
-            Some(release) => self.handoff.own.await_confirmation(now.mono, request, release),
+            Some(release) if self.coordinates_holder_writes() => self.record_release(now, &release),
+            Some(release) => self.holder_writes.own.await_confirmation(now.mono, request, release),
             None => {}
         }
     }
 
-    /// Hands over the writes under all locks, and has the coordinator copy them, because this member leaves.
+    /// Passes on the writes under all locks, and has the coordinator copy them, because this member leaves.
     pub(super) fn release_writes_for_leave(&mut self, now: Now) {
-        for request in self.handoff.own.held_requests() {
+        for request in self.holder_writes.own.held_requests() {
             self.release_writes(now, request);
         }
         self.report_log(now, false);
@@ -120,10 +121,10 @@ impl Gossip {
 
     fn record_release(&mut self, now: Now, release: &WriteList) {
         let me = self.member_table.my_id();
-        self.handoff.ledger.record_release(now.mono, me, release);
+        self.holder_writes.ledger.record_release(now.mono, me, release);
         for row in release.rows.iter().filter(|row| row.member != me) {
             if let Required::Log(until) = row.required {
-                self.handoff.pulls.begin(now.mono, LogId::own(row.member), until);
+                self.holder_writes.pulls.begin(now.mono, LogId::own(row.member), until);
             }
         }
     }
@@ -141,12 +142,16 @@ impl Gossip {
     fn attach_writes(&mut self, now: Now, to: MemberId, message: LockMessage) -> Message {
         let lists = match message.body {
             Body::Done { request, .. } => {
-                Vec::from_iter(self.handoff.own.unconfirmed_release(request).cloned())
+                Vec::from_iter(self.holder_writes.own.unconfirmed_release(request).cloned())
             }
             Body::Sync { .. } | Body::Handover(..) => self.pending_releases(now),
             Body::Grant { request, .. } => {
                 self.locking.locks.granted_key(to, request).map_or(Vec::new(), |lock| {
-                    self.handoff.ledger.lists_for_grant(now.mono, self.member_table.my_id(), scope_of(lock))
+                    self.holder_writes.ledger.lists_for_grant(
+                        now.mono,
+                        self.member_table.my_id(),
+                        scope_of(lock),
+                    )
                 })
             }
             _ => Vec::new(),
@@ -165,9 +170,9 @@ impl Gossip {
     ) {
         let is_from_coordinator = self.locks_term().is_some_and(|term| term.coordinator == from);
         match message.body {
-            Body::Ended { request } if is_from_coordinator => self.handoff.own.confirm(request),
+            Body::Ended { request } if is_from_coordinator => self.holder_writes.own.confirm(request),
             Body::Grant { request, .. } if is_from_coordinator => {
-                self.handoff.requests.entry(request).and_modify(|request| request.lists = lists);
+                self.holder_writes.requests.entry(request).and_modify(|request| request.lists = lists);
             }
             Body::Done { .. } | Body::Sync { .. } | Body::Handover(..) => {
                 for release in lists.iter().filter(|list| list.log.scope != LogScope::Own) {
@@ -179,17 +184,17 @@ impl Gossip {
         self.handle_locks(now, from, message);
     }
 
-    pub(in crate::gossip) fn handoff_timeout(&mut self, now: Now) {
+    pub(in crate::gossip) fn holder_writes_timeout(&mut self, now: Now) {
         self.withheld_grants_timeout(now);
         self.send_due_report(now);
-        if self.handoff.own.deadline() <= now.mono {
+        if self.holder_writes.own.deadline() <= now.mono {
             let is_backlogged =
                 self.backlog_age(now) > BACKLOG_DELAY_MAX || self.transfer.is_backlogged(now.mono);
-            self.handoff.own.trim(now.mono, is_backlogged);
+            self.holder_writes.own.trim(now.mono, is_backlogged);
         }
-        if self.handoff.ledger.deadline() <= now.mono {
-            self.handoff.ledger.trim(now.mono);
+        if self.holder_writes.ledger.deadline() <= now.mono {
+            self.holder_writes.ledger.trim(now.mono);
         }
-        self.handoff.pulls.trim(now.mono);
+        self.holder_writes.pulls.trim(now.mono);
     }
 }

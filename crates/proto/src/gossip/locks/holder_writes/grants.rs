@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hearsay_locks::types::REQUESTS_MAX;
 
-use super::Handoff;
+use super::HolderWrites;
 use crate::gossip::Gossip;
-use crate::replication::handoff::{LIVE_WRITER_TIMEOUT, Pulls};
+use crate::replication::holder_writes::{LIVE_WRITER_TIMEOUT, Pulls};
 use crate::shared::output::{Event, LockRefusal};
 use crate::shared::wire::{LogId, LogScope, WriteList};
 use crate::time::{Mono, Now};
@@ -40,7 +40,7 @@ pub(super) struct Lag {
     yields_until: Mono,
 }
 
-impl Handoff {
+impl HolderWrites {
     /// The logs of an earlier grant of `lock` that this member is still fetching.
     fn unfinished_logs(&self, lock: LogScope) -> NeededLogs {
         let earlier = self.lags.get(&lock).into_iter().flat_map(|lag| &lag.logs);
@@ -70,28 +70,28 @@ impl Gossip {
     /// Reports an expired lease. If the grant was still withheld, the application only learns that it has no lock.
     pub(in crate::gossip::locks) fn report_lost_lock(&mut self, request: u64) {
         let refused = Event::LockRefused { request, why: LockRefusal::MissingWrites };
-        let event = if self.handoff.forget(request) { refused } else { Event::LockLost { request } };
+        let event = if self.holder_writes.forget(request) { refused } else { Event::LockLost { request } };
         self.emit(event);
     }
 
     /// Reports a grant to the application, now or when the writes of earlier holders have arrived.
     pub(in crate::gossip::locks) fn grant_after_writes(&mut self, now: Now, request: u64, token: u64) {
-        let Some(known) = self.handoff.requests.get_mut(&request) else {
+        let Some(known) = self.holder_writes.requests.get_mut(&request) else {
             return self.emit(Event::LockGranted { request, token });
         };
         let (lock, timeout_at, received) = (known.lock, known.timeout_at, std::mem::take(&mut known.lists));
         let mut lists =
-            if self.coordinates_handoff() { self.lists_for_own_grant(now, lock) } else { received };
-        lists.retain(|list| !self.handoff.pulls.has(list.log, list.until));
-        let mut logs = self.handoff.unfinished_logs(lock);
+            if self.coordinates_holder_writes() { self.lists_for_own_grant(now, lock) } else { received };
+        lists.retain(|list| !self.holder_writes.pulls.has(list.log, list.until));
+        let mut logs = self.holder_writes.unfinished_logs(lock);
         let wait = self.wait_for_writes(now, lock, !logs.is_empty());
         logs.extend(lists.iter().map(|list| (list.log, list.until)));
         let grant = WithheldGrant { token, lock, logs, granted_at: now.mono };
         if grant.logs.is_empty() {
             return self.announce_grant(now, request, &grant);
         }
-        self.handoff.record_lag(now.mono, lock, grant.logs.clone(), wait);
-        self.handoff.withheld.insert(request, timeout_at.min(now.mono + wait), grant);
+        self.holder_writes.record_lag(now.mono, lock, grant.logs.clone(), wait);
+        self.holder_writes.withheld.insert(request, timeout_at.min(now.mono + wait), grant);
         self.with_pulls(now, |pulls, cx| {
             for list in &lists {
                 pulls.begin(now.mono, list.log, list.until);
@@ -104,7 +104,7 @@ impl Gossip {
 
     /// The coordinator cannot poll itself, so it takes all rows that it has not read yet.
     fn lists_for_own_grant(&self, now: Now, lock: LogScope) -> Vec<WriteList> {
-        let Handoff { ledger, pulls, .. } = &self.handoff;
+        let HolderWrites { ledger, pulls, .. } = &self.holder_writes;
         let unread = |tail: WriteList| {
             ledger.list(now.mono, tail.log, (pulls.complete_until(tail.log), tail.until), usize::MAX)
         };
@@ -113,7 +113,7 @@ impl Gossip {
 
     /// How long this member may keep `lock` while it lacks writes. `is_fetching`: it lacks those of an earlier grant.
     fn wait_for_writes(&self, now: Now, lock: LogScope, is_fetching: bool) -> Duration {
-        match self.handoff.lags.get(&lock) {
+        match self.holder_writes.lags.get(&lock) {
             None => self.with_response_times(SHORT_WAIT),
             Some(lag) if is_fetching || now.mono < lag.yields_until => Duration::ZERO,
             Some(_) => self.with_response_times(LONG_WAIT),
@@ -127,7 +127,7 @@ impl Gossip {
     /// Continues the pulls, and settles the withheld grants if any pull has an outcome.
     fn advance_pulls(&mut self, now: Now) {
         if self.with_pulls(now, Pulls::advance) {
-            for request in Vec::from_iter(self.handoff.withheld.iter().map(|(request, _)| *request)) {
+            for request in Vec::from_iter(self.holder_writes.withheld.iter().map(|(request, _)| *request)) {
                 self.settle_grant(now, request);
             }
         }
@@ -135,7 +135,7 @@ impl Gossip {
 
     /// Announces or refuses a withheld grant, unless its pulls are still in progress.
     fn settle_grant(&mut self, now: Now, request: u64) {
-        let Handoff { pulls, withheld, .. } = &self.handoff;
+        let HolderWrites { pulls, withheld, .. } = &self.holder_writes;
         let Some(grant) = withheld.get(&request) else { return };
         let lacking =
             || grant.logs.iter().filter(|(log, until)| !pulls.has(**log, **until)).map(|(log, _)| *log);
@@ -144,13 +144,13 @@ impl Gossip {
             let bytes_max = self.config.limits.value_bytes_max;
             self.refuse_withheld_grant(now, request, LockRefusal::OversizedWrite { bytes_max });
         } else if has_writes && self.holds_lock(now, request) {
-            let Some(grant) = self.handoff.withheld.remove(&request) else { return };
+            let Some(grant) = self.holder_writes.withheld.remove(&request) else { return };
             self.announce_grant(now, request, &grant);
         } else if has_writes {
             self.refuse_withheld_grant(now, request, LockRefusal::MissingWrites);
         } else if lacking().any(|log| !pulls.is_running(log)) {
             // After a failed pull, this member has not caught up, so a long wait would probably fail too.
-            if let Some(lag) = self.handoff.lags.get_mut(&lock) {
+            if let Some(lag) = self.holder_writes.lags.get_mut(&lock) {
                 lag.yields_until = lag.yields_until.max(now.mono + RETRY_DELAY);
             }
             self.refuse_withheld_grant(now, request, LockRefusal::MissingWrites);
@@ -160,8 +160,8 @@ impl Gossip {
     fn announce_grant(&mut self, now: Now, request: u64, grant: &WithheldGrant) {
         let waited = now.mono.since(grant.granted_at);
         let long_wait = Some(waited).filter(|waited| *waited > self.with_response_times(SHORT_WAIT));
-        self.handoff.end_lag(now.mono, grant.lock, long_wait);
-        self.handoff.own.begin_hold(request);
+        self.holder_writes.end_lag(now.mono, grant.lock, long_wait);
+        self.holder_writes.own.begin_hold(request);
         self.emit(Event::LockGranted { request, token: grant.token });
     }
 
@@ -174,16 +174,17 @@ impl Gossip {
     /// have finished, or else after [`RETRY_DELAY`], and the application then repeats it.
     pub(super) fn withheld_grants_timeout(&mut self, now: Now) {
         self.advance_pulls(now);
-        while let Some(request) = self.handoff.withheld.next_due(now.mono) {
-            let timeout_at = self.handoff.requests.get(&request).map_or(now.mono, |known| known.timeout_at);
+        while let Some(request) = self.holder_writes.withheld.next_due(now.mono) {
+            let timeout_at =
+                self.holder_writes.requests.get(&request).map_or(now.mono, |known| known.timeout_at);
             if now.mono < timeout_at && self.holds_lock(now, request) {
                 let at = self.locking.time(now);
                 self.locking.locks.release(at, request);
-                self.handoff.withheld.set_due(request, timeout_at.min(now.mono + RETRY_DELAY));
+                self.holder_writes.withheld.set_due(request, timeout_at.min(now.mono + RETRY_DELAY));
             } else {
                 self.refuse_withheld_grant(now, request, LockRefusal::MissingWrites);
             }
         }
-        while self.handoff.lags.take_due(now.mono).is_some() {}
+        while self.holder_writes.lags.take_due(now.mono).is_some() {}
     }
 }

@@ -1,4 +1,4 @@
-//! Hands the entries of all writers over to stale peers, which could otherwise not tell whether this member has left
+//! Offloads the entries of all writers to stale peers, which could otherwise not tell whether this member has left
 //! with updates that they missed (`U14`).
 //!
 //! This member sends CATCH_UP_OFFER, and the peer names its gap in CATCH_UP_WANT. Once the peer has confirmed all
@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::target::HandoverTarget;
-use super::{Handover, HandoverEntries, silence_max};
+use super::target::OffloadTarget;
+use super::{LeavingEntries, StoredEntries, silence_max};
 use crate::shared::member::MemberId;
 use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{GapReport, Message};
@@ -20,7 +20,7 @@ const PEERS_MAX: usize = 5;
 const ENTRIES_MAX: usize = 65_536;
 
 struct CatchUp {
-    target: HandoverTarget,
+    target: OffloadTarget,
     /// The peer's number for its gap; 0 until it has answered.
     gap: u32,
     /// What this member could vouch for when it listed the entries.
@@ -30,7 +30,7 @@ struct CatchUp {
 
 impl CatchUp {
     fn new(now: Mono, id: MemberId, gap: u32, report: GapReport) -> CatchUp {
-        CatchUp { target: HandoverTarget::new(now, id), gap, report, offer_at: now }
+        CatchUp { target: OffloadTarget::new(now, id), gap, report, offer_at: now }
     }
 }
 
@@ -45,12 +45,12 @@ impl CatchUps {
         !self.running.is_empty()
     }
 
-    pub fn targets(&mut self) -> impl Iterator<Item = &mut HandoverTarget> {
+    pub fn targets(&mut self) -> impl Iterator<Item = &mut OffloadTarget> {
         self.running.values_mut().map(|catch_up| &mut catch_up.target)
     }
 }
 
-impl Handover {
+impl LeavingEntries {
     /// Records whether the sender of a datagram is stale and has room to catch up.
     pub fn record_sender(&mut self, id: MemberId, is_stale: bool) {
         if !is_stale {
@@ -106,7 +106,7 @@ impl Handover {
         from: MemberId,
         gap: u32,
         report: GapReport,
-        entries: &impl HandoverEntries,
+        entries: &impl StoredEntries,
     ) {
         let Some(active) = self.active.as_deref_mut() else { return };
         let running = &mut active.catch_ups.running;

@@ -40,7 +40,7 @@ fn cluster_with(count: usize, style: Style, edit: impl Fn(usize, &mut Config)) -
     world
 }
 
-/// Five members. Pull gossip is the slowest style, so only the handoff can deliver a write in time.
+/// Five members. Pull gossip is the slowest style, so only a grant can deliver a write in time.
 fn cluster() -> World {
     cluster_with(5, Style::Pull, |_, _| ())
 }
@@ -115,12 +115,12 @@ fn expect_under_lock(world: &mut World, host: usize, count: usize, number: u8) -
     with_lock(world, host, |world| assert_eq!(found(world, host, count, number), count, "host {host}"))
 }
 
-/// The number of messages of the handoff that all members have sent.
-fn handoff_messages(world: &World) -> u64 {
-    let is_of_handoff =
+/// The number of messages about the writes of holders that all members have sent.
+fn holder_writes_messages(world: &World) -> u64 {
+    let is_about_writes =
         |kind: usize| kind_name(kind).is_some_and(|name| name == "locks_after" || name.starts_with("writes"));
     let counts = world.hosts.iter().flat_map(|host| host.gossip.messages.sent.into_iter().enumerate());
-    counts.filter(|(kind, _)| is_of_handoff(*kind)).map(|(_, count)| count).sum()
+    counts.filter(|(kind, _)| is_about_writes(*kind)).map(|(_, count)| count).sum()
 }
 
 /// Two members request the lock again and again for `time`. The `writer` holds it for 50 ms, and then writes `count`
@@ -204,7 +204,7 @@ fn writes_outside_a_hold_cost_no_message() {
     write(&mut world, 1, 100, 3, 8);
     release(&mut world, 1, held);
     with_lock(&mut world, 2, |_| ());
-    assert_eq!(handoff_messages(&world), 0);
+    assert_eq!(holder_writes_messages(&world), 0);
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn a_small_write_travels_with_the_lock_and_outlives_its_writer() {
     with_lock(&mut world, 1, |world| write(world, 1, 1, 1, 8));
     world.hosts[1].up = false;
     assert!(expect_under_lock(&mut world, 2, 1, 1) <= ms(2));
-    assert_eq!(handoff_messages(&world), 2, "the release and the grant");
+    assert_eq!(holder_writes_messages(&world), 2, "the release and the grant");
 }
 
 #[test]
@@ -327,7 +327,7 @@ fn slow_rows_outlive_their_time_only_while_a_caller_reads_them() {
         }
         world.hosts[2].up = keeps_reading;
         world.pass(ms(8_000));
-        assert_eq!(world.hosts[0].gossip.handoff.tables().map(|table| table.1), [0, 0]);
+        assert_eq!(world.hosts[0].gossip.holder_writes.tables().map(|table| table.1), [0, 0]);
     }
 }
 
@@ -380,7 +380,7 @@ fn a_value_over_the_limit_refuses_the_lock_after_its_row_has_expired_but_not_aft
 }
 
 #[test]
-fn a_healthy_handoff_costs_a_fixed_number_of_messages_and_round_trips() {
+fn passing_writes_on_costs_a_fixed_number_of_messages_and_round_trips() {
     let locks = (0..256).find(|kind| kind_name(*kind) == Some("locks")).unwrap();
     let lock_messages =
         |world: &World| world.hosts[1..].iter().map(|h| h.gossip.messages.sent[locks]).sum::<u64>();
@@ -395,7 +395,7 @@ fn a_healthy_handoff_costs_a_fixed_number_of_messages_and_round_trips() {
             });
             round_trips += took.as_millis() / 2;
         }
-        (lock_messages(&world) - before, handoff_messages(&world), round_trips)
+        (lock_messages(&world) - before, holder_writes_messages(&world), round_trips)
     });
     assert_eq!(costs, [(20, 0, 10), (10, 19, 10), (10, 73, 28), (10, 37, 19), (10, 361, 92)]);
 }
@@ -542,14 +542,14 @@ fn slow_a_thousand_locks_of_a_busy_holder_share_one_list_which_expires() {
         requests
     };
     let rows = |world: &World| {
-        world.hosts.iter().flat_map(|h| h.gossip.handoff.tables()).map(|t| t.1).sum::<usize>()
+        world.hosts.iter().flat_map(|h| h.gossip.holder_writes.tables()).map(|t| t.1).sum::<usize>()
     };
     let held = take_all(&mut world, 1);
     write(&mut world, 1, 5_000, 1, 8);
     held.into_iter().for_each(|request| release(&mut world, 1, request));
     take_all(&mut world, 2);
     assert_eq!(found(&mut world, 2, 5_000, 1), 5_000);
-    assert!(handoff_messages(&world) < 3_000, "{}", handoff_messages(&world));
+    assert!(holder_writes_messages(&world) < 3_000, "{}", holder_writes_messages(&world));
     assert!(rows(&world) <= 15_004, "the log, its copy, and a log of one row for each lock");
     for _ in 0..17 {
         world.command(2, |g, now| g.attend_locks(now));

@@ -1,4 +1,4 @@
-//! Tracks which entries the target of a handover has not confirmed yet.
+//! Tracks which entries the target of an offload has not confirmed yet.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::time::Mono;
 /// The peer that takes over a leaving member's entries, and the entries that it has not confirmed. An entry
 /// starts in `unpolled`, moves to `polled` when the peer is asked about it, and to `offered` if the peer
 /// lacks it.
-pub(super) struct HandoverTarget {
+pub(super) struct OffloadTarget {
     pub id: MemberId,
     /// When the peer last answered, or last had no entries to confirm.
     pub answered_at: Mono,
@@ -23,10 +23,10 @@ pub(super) struct HandoverTarget {
     offered: Timed<RumorId, ()>,
 }
 
-impl HandoverTarget {
-    pub fn new(now: Mono, id: MemberId) -> HandoverTarget {
+impl OffloadTarget {
+    pub fn new(now: Mono, id: MemberId) -> OffloadTarget {
         let (unconfirmed, unpolled, polled, offered) = Default::default();
-        HandoverTarget { id, answered_at: now, unconfirmed, unpolled, polled, offered }
+        OffloadTarget { id, answered_at: now, unconfirmed, unpolled, polled, offered }
     }
 
     pub fn has_confirmed_all(&self) -> bool {
