@@ -84,7 +84,7 @@ pub struct RelayTopics {
     since: Option<Mono>,
     pub built: bool,
     /// Whether a member has unsubscribed since the filter was built, so that it may match too many topics.
-    pub stale: bool,
+    pub outdated: bool,
     /// When the filter is next rebuilt, and when the next update may be sent.
     build_at: Mono,
     send_at: Mono,
@@ -97,7 +97,7 @@ impl Default for RelayTopics {
             changed: BTreeSet::new(),
             since: None,
             built: false,
-            stale: false,
+            outdated: false,
             build_at: Mono::FAR,
             send_at: Mono(0),
         }
@@ -132,9 +132,9 @@ impl RelayTopics {
 
     /// Whether the filter must be rebuilt now. `are_known` is true once all neighbours have sent their
     /// topics.
-    pub fn is_stale(&mut self, now: Mono, are_known: bool) -> bool {
+    pub fn is_outdated(&mut self, now: Mono, are_known: bool) -> bool {
         let since = *self.since.get_or_insert(now);
-        if self.stale {
+        if self.outdated {
             self.build_at = self.build_at.min(now + UNSUBSCRIBE_REBUILD_DELAY);
         }
         (are_known || since + NEIGHBOUR_TIMEOUT <= now) && !(self.built && self.build_at > now)
@@ -162,7 +162,7 @@ impl RelayTopics {
             // Mark one word as changed to force an update, which tells the senders the new value of `all`.
             self.changed.insert(0);
         }
-        (self.built, self.stale, self.build_at) = (true, false, Mono::FAR);
+        (self.built, self.outdated, self.build_at) = (true, false, Mono::FAR);
     }
 
     /// Takes the incremental updates that are due, for senders that already have the filter.

@@ -23,7 +23,7 @@ pub use gossip::{Gossip, Identity, Seed};
 pub use hearsay_base::{RoundTrip, RoundTrips, rng, time};
 use hearsay_base::{bucket, tables};
 pub use output::{CallError, Event, Output};
-pub use replication::staleness::UnverifiedValues;
+pub use replication::long_absence::UnverifiedValues;
 pub use replication::{relay, rumors};
 pub use shared::{
     address, budget, bulk, config, coverage, entry, history, join_status, log_record, member, member_table,

@@ -245,7 +245,7 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         Command::Deletes { histories, without_s7, rough, ttls } => {
             let without = args.without(&[("inheritance", RepairRule::Inheritance)])?;
             let style = deletes::Style {
-                stale_check: !without_s7,
+                long_absence_check: !without_s7,
                 rough,
                 ttls,
                 without,

@@ -45,7 +45,7 @@ pub struct Client {
     pub last_timestamp: Time,
     /// Timestamp of the first message to any coordinator; 0 before it.
     first_timestamp: Time,
-    /// The coordinator's record of this member's requests may be stale, so the member must send the full list
+    /// The coordinator's record of this member's requests may be outdated, so the member must send the full list
     /// (SYNC).
     pub needs_sync: bool,
     /// Timestamp of the last full list of requests (SYNC). Retries do not advance it, because the ack of the
@@ -617,9 +617,10 @@ impl Locks {
         };
         // Ignore a grant that predates the last full list of requests (SYNC). It may belong to an expired
         // session, and another member may hold the lock by now (`L10`).
-        let stale = at < self.client.synced_at && !self.config.experiment_disables(LockRule::OldMessages);
+        let is_outdated =
+            at < self.client.synced_at && !self.config.experiment_disables(LockRule::OldMessages);
         match state {
-            RequestState::Waiting { .. } if !stale => {
+            RequestState::Waiting { .. } if !is_outdated => {
                 if from != self.id || self.config.experiment_disables(LockRule::OwnLocksExpireFirst) {
                     self.extend_session(at);
                 }

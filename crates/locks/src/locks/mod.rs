@@ -370,7 +370,7 @@ impl Locks {
         let old_grant =
             matches!(body, Body::Grant { .. }) && self.config.experiment_disables(LockRule::OldMessages);
         if group != mine.group || term < mine.number && !old_grant {
-            // A sender with a stale term is sent the current one, and then retries its message.
+            // A sender with an outdated term is sent the current one, and then retries its message.
             let counts = self.final_term_of_merged_group(group).unwrap_or_else(|| mine.clone());
             return self.send(from, Body::Term(counts));
         }

@@ -89,7 +89,7 @@ fn coordinator_that_has_left_still_sends_its_holder_list_to_a_candidate() {
     let mut net = Net::new();
     net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
     net.run(SECOND);
-    // The third member gets a lock while the second is partitioned, so the second's holder list is stale.
+    // The third member gets a lock while the second is partitioned, so the second's holder list is outdated.
     net.delivers = |from, to, _| from != 1 && to != 1;
     net.run(2 * SECOND);
     net.members[2].lock(net.now, 5, 60 * SECOND).unwrap();

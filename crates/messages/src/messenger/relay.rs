@@ -167,7 +167,7 @@ impl Messenger {
             self.links.entry(*id).or_insert_with(|| Link::new(now)).tracks_topics = true;
         }
         let links = || near.iter().filter_map(|id| self.links.get(id));
-        if self.block.is_stale(now, links().all(|link| link.was_open)) {
+        if self.block.is_outdated(now, links().all(|link| link.was_open)) {
             let count =
                 self.topics.hashes().len() + links().map(|link| link.peer_topics.len()).sum::<usize>();
             let topics = self.topics.hashes().chain(links().flat_map(|link| link.peer_topics.topics()));

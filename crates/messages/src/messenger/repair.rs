@@ -275,7 +275,7 @@ impl Messenger {
         let mut first = 0;
         if next.is_none() {
             // Take the requester's start time from the stream's handshake. An uptime in the request could be
-            // seconds stale, and the messages of those seconds would be lost.
+            // seconds old, and the messages of those seconds would be lost.
             let Some(started_at) = link.started_at(sender) else { return self.wake(to) };
             if theirs.is_none_or(|log| log.whole) || self.started_at <= started_at {
                 first =

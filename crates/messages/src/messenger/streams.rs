@@ -121,7 +121,7 @@ impl Messenger {
             }
             Head::Topic { wanted: false, topic, .. } => {
                 link.peer_topics.unsubscribe(topic);
-                self.block.stale = true;
+                self.block.outdated = true;
                 Ok(())
             }
             Head::Topic { wanted: true, topic, turn, since } => {

@@ -31,7 +31,7 @@ impl Messenger {
 
     pub fn unsubscribe(&mut self, topic: &str) {
         let Some(hash) = self.topics.remove(topic) else { return };
-        self.block.stale = true;
+        self.block.outdated = true;
         for (&from, incoming) in self.incoming.iter_mut().filter(|(_, incoming)| incoming.is_open()) {
             if incoming.unsubscribe(hash, self.topics.turn) {
                 self.actions.push_back(MessengerAction::WriteReverse(from));

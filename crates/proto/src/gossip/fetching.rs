@@ -108,7 +108,7 @@ impl Gossip {
             self.join.handle_store_full(now);
         }
         if (page.tree, progress) == (Tree::Entries, PullProgress::Complete)
-            && let Some(rows) = self.staleness.exchange.take_downloaded(now.mono, from)
+            && let Some(rows) = self.long_absence.exchange.take_downloaded(now.mono, from)
             && !self.health.capacity.lacks_entries()
         {
             self.store.coverage.merge(now.wall.second(), &rows);

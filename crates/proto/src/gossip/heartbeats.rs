@@ -146,7 +146,7 @@ impl Gossip {
             other => other,
         };
         if !self.leave.has_begun() {
-            self.join.postpone_pull(self.staleness.merge.settles_at);
+            self.join.postpone_pull(self.long_absence.merge.settles_at);
             self.join.handle_compared(now.mono, from, flags.entries, &self.member_table);
         }
         let comparison = Comparison {

@@ -9,7 +9,7 @@ use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 impl Gossip {
     /// Records that this member and `peer` had the same entries in their snapshots of the second `settled`.
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
-        self.staleness.handle_match(now, peer, settled, &self.member_table);
+        self.long_absence.handle_match(now, peer, settled, &self.member_table);
         // Timestamps follow the fastest clock, so a snapshot is older by its lead than it seems.
         let lead_ms = self.advertised_clock(now).wall().0.saturating_sub(now.wall.0);
         let moment = Moment { stamped: settled, local: settled.minus(((lead_ms + 500) / 1_000) as u32) };

@@ -46,8 +46,8 @@ impl Gossip {
         entry: EntryRef<'_>,
         source: Source,
     ) -> bool {
-        self.staleness.is_old(now, entry.version.stamp)
-            && !self.staleness.accepts_old(now, from, source == Source::Page, &self.member_table)
+        self.long_absence.is_old(now, entry.version.stamp)
+            && !self.long_absence.accepts_old(now, from, source == Source::Page, &self.member_table)
             && !self.is_ephemeral_renewal(now, entry)
     }
 
@@ -106,7 +106,7 @@ impl Gossip {
                 self.handle_accepted_entry(now, received, stored, before, arrived);
                 return true;
             }
-            MergedEntry::Stale { newer } => self.handle_stale_entry(now, received, newer, arrived),
+            MergedEntry::Outdated { newer } => self.handle_outdated_entry(now, received, newer, arrived),
             MergedEntry::Known => {}
             MergedEntry::Refused(why) => self.handle_refused_entry(now, received, why),
         }
@@ -119,7 +119,7 @@ impl Gossip {
         let Received { from, entry, rumor, source } = received;
         if self.may_be_deleted(now, from, entry.borrowed(), source) {
             self.record_arrived(now, rumor, MergeOutcome::Rejected);
-            self.staleness.exchange.record_gap(now.mono);
+            self.long_absence.exchange.record_gap(now.mono);
             self.traffic.dropped_records_refused += 1;
             return false;
         }
@@ -155,11 +155,11 @@ impl Gossip {
             self.pause_repair(now, from);
         }
         if let Source::Relay(span) = source
-            && !matches!(merged, MergedEntry::Stale { .. })
+            && !matches!(merged, MergedEntry::Outdated { .. })
         {
             self.relay.handle_record(now.mono, Record::Entry(entry.clone()), rumor, span, is_new);
         }
-        if matches!(merged, MergedEntry::Stale { .. } | MergedEntry::Known)
+        if matches!(merged, MergedEntry::Outdated { .. } | MergedEntry::Known)
             && matches!(source, Source::Rumor(_))
         {
             self.rumors.handle_known_record(from, rumor);
@@ -177,7 +177,7 @@ impl Gossip {
         arrived: Arrived,
     ) {
         let Received { entry, rumor, source, .. } = received;
-        self.staleness.handle_accepted(stored.version.stamp);
+        self.long_absence.handle_accepted(stored.version.stamp);
         if let Some(before) = before {
             self.count_discard(now, before, entry.version);
         }
@@ -227,15 +227,15 @@ impl Gossip {
             self.discards.record(now.mono, DiscardReason::YoungHistory, 1);
         } else if before.live {
             self.discards.record_repeated_delete(now.mono);
-            self.staleness.merge.record_removal(now.mono);
+            self.long_absence.merge.record_removal(now.mono);
         }
     }
 
     /// Handles an entry that has lost to the stored version `newer`.
-    fn handle_stale_entry(&mut self, now: Now, received: Received<'_>, newer: RumorId, arrived: Arrived) {
+    fn handle_outdated_entry(&mut self, now: Now, received: Received<'_>, newer: RumorId, arrived: Arrived) {
         let Received { from, entry, source, .. } = received;
         if arrived.wanted || matches!(source, Source::Repair(_)) {
-            self.sync.handle_stale(now, from, newer);
+            self.sync.handle_outdated(now, from, newer);
         }
         if Writer::of(entry.version).is_update() && self.store.version_of(&entry.key) < Some(entry.version) {
             self.remind_of_births(now, from);

@@ -36,6 +36,7 @@ mod leaving_entries;
 mod liveness_connections;
 mod locks;
 mod logging;
+mod long_absence;
 mod lookup;
 mod loopback;
 mod matches;
@@ -53,7 +54,6 @@ mod replication_lag;
 mod retention;
 mod snapshot;
 mod spreading;
-mod staleness;
 mod statements;
 mod tap;
 #[cfg(test)]
@@ -84,9 +84,9 @@ use crate::membership::detector::Detector;
 use crate::membership::join::Join;
 use crate::replication::acks::ReplicationAcks;
 use crate::replication::leaving_entries::LeavingEntries;
+use crate::replication::long_absence::LongAbsence;
 use crate::replication::relay::Relay;
 use crate::replication::rumors::Rumors;
-use crate::replication::staleness::Staleness;
 use crate::replication::sync::Reconciler;
 use crate::replication::sync::members::MemberIndex;
 use crate::replication::transfer::Transfer;
@@ -176,7 +176,7 @@ pub struct Gossip {
     store: Store,
     sync: Reconciler,
     index: MemberIndex,
-    staleness: Staleness,
+    long_absence: LongAbsence,
     discards: Discards,
     join: Join,
     forming: Forming,
@@ -267,7 +267,7 @@ impl Gossip {
             store,
             sync: Reconciler::new(&config, &mut rng),
             index: MemberIndex::default(),
-            staleness: Staleness::new(&config, now),
+            long_absence: LongAbsence::new(&config, now),
             discards: Discards::default(),
             join: Join::new(&config, now, &mut rng),
             own_address: OwnAddress::default(),
@@ -471,14 +471,14 @@ impl Gossip {
             ("waits for confirmation", self.acks.len(), crate::replication::acks::WAITERS_MAX),
         ];
         let per_peer = self
-            .staleness
+            .long_absence
             .tables()
             .into_iter()
             .chain(self.health.tables())
             .chain(self.holder_writes.tables())
             .chain(self.notice_limiter.tables());
         let never_synced =
-            ("members never synchronised", self.staleness.never_synced(), self.config.limits.members_max);
+            ("members never synchronised", self.long_absence.never_synced(), self.config.limits.members_max);
         match tables.into_iter().chain(per_peer).chain([never_synced]).find(|(_, len, max)| len > max) {
             Some((name, len, max)) => Err(format!("{name} holds {len}, more than {max}")),
             None => self.outbox.audit().and_then(|()| self.relay.audit()),

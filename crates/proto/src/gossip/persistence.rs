@@ -88,7 +88,7 @@ impl Gossip {
             self.store.coverage.clear(now.wall.second());
         }
         // A download would make the member ready before its peers have seen the values that they have deleted.
-        let entries_min = if self.staleness.was_down_long { 1 } else { ENTRIES_TO_SKIP_PULL };
+        let entries_min = if self.long_absence.was_down_long { 1 } else { ENTRIES_TO_SKIP_PULL };
         self.join.set_restored_entries(self.store.rows() >= entries_min);
     }
 
@@ -101,8 +101,8 @@ impl Gossip {
             Write::Own(own) => {
                 self.store.clock.adopt(own.clock);
                 self.persistence.coverage.restore(now, row, &mut self.store.coverage);
-                self.staleness.was_down_long = self.staleness.is_old(now, Stamp::at(own.seen));
-                self.staleness.exchange.poll_soon(now.mono);
+                self.long_absence.was_down_long = self.long_absence.is_old(now, Stamp::at(own.seen));
+                self.long_absence.exchange.poll_soon(now.mono);
                 self.locking.previous_instance = Some(own.id);
                 self.forming.restore(now.mono, row);
             }
@@ -125,13 +125,13 @@ impl Gossip {
                     self.health.missing.restore_own_leave();
                 }
             }
-            Write::History(table) => self.staleness.restore(table, &self.member_table),
+            Write::History(table) => self.long_absence.restore(table, &self.member_table),
             Write::Births(births) => self.store.ranking.restore(*births),
             Write::Coverage(_) | Write::CoveragePart { .. } => {
                 self.persistence.coverage.restore(now, row, &mut self.store.coverage)
             }
             Write::Entry { key_hash, entry } => {
-                self.staleness.handle_accepted(entry.version.stamp);
+                self.long_absence.handle_accepted(entry.version.stamp);
                 let fits = hash.is_some_and(|hash| self.store.restore(now, *key_hash, entry, hash));
                 if !fits {
                     self.health.capacity.count_refused();
@@ -223,7 +223,7 @@ impl Gossip {
     /// [`Gossip::handle_persisted`].
     pub fn persist_own(&mut self, now: Now) -> Batch {
         let history =
-            || Write::History(self.staleness.summary(now, &self.member_table).table.into_iter().collect());
+            || Write::History(self.long_absence.summary(now, &self.member_table).table.into_iter().collect());
         // Save the timestamp of the newest write instead of the wall clock, which may be wrong.
         let mut writes =
             self.persistence.begin_batch(now, &self.member_table, self.store.clock.newest(), history);

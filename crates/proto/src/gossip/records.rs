@@ -111,7 +111,7 @@ impl Gossip {
             }
             Merged::Replaced { old, was } => {
                 if record.profile.has_storage() {
-                    self.staleness.handle_restart(*old, was.is_live(), id);
+                    self.long_absence.handle_restart(*old, was.is_live(), id);
                 }
                 self.remove_member_state(now, *old);
                 // The restart has overtaken failure detection, which will never report the old process.
@@ -137,7 +137,7 @@ impl Gossip {
                 }
                 (true, *profile)
             }
-            Merged::Unchanged | Merged::Stale => (false, false),
+            Merged::Unchanged | Merged::Outdated => (false, false),
             Merged::MyName => {
                 self.join.handle_name_rival(now, &record, &self.member_table);
                 (false, false)
@@ -153,7 +153,7 @@ impl Gossip {
             self.rumors.drop_member(record.name(), rumor);
         }
         if let Source::Relay(span) = source
-            && merged != Merged::Stale
+            && merged != Merged::Outdated
         {
             self.relay.handle_record(now.mono, Record::Member(record), rumor, span, is_new && spread);
         }
@@ -179,7 +179,7 @@ impl Gossip {
     pub(super) fn remove_member_state(&mut self, now: Now, old: MemberId) {
         self.detector.handle_member(now, old, &self.member_table, &mut self.rng);
         self.forget(now, old);
-        self.staleness.handle_forgotten(old);
+        self.long_absence.handle_forgotten(old);
         self.record_writer_gone(now, old);
         self.rumors.drop_statement(old);
         self.health.heal.forget(old);

@@ -265,7 +265,7 @@ impl Gossip {
         }
         if was.is_none_or(|was| !was.is_live()) && member.liveness.is_live() {
             self.reject_loopback_peers(&member);
-            self.staleness.handle_new_member(id);
+            self.long_absence.handle_new_member(id);
             self.health.reports.forget_no_datagram(member.address());
             if is_back {
                 self.arriving_peers.record_return(id, now.wall, self.store.last_change());
@@ -280,7 +280,7 @@ impl Gossip {
             self.record_writer_gone(now, id);
             // A member that had left before this one heard of it may be of an unrelated side.
             if was.is_some_and(Liveness::is_live) {
-                self.staleness.handle_gone(now, id, &self.member_table);
+                self.long_absence.handle_gone(now, id, &self.member_table);
             }
             self.forget(now, id);
         }

@@ -98,7 +98,7 @@ pub struct Clocks {
     peers: BTreeMap<MemberId, PeerClock>,
     /// Peers' clock readings are ignored until this time, because they may have been queued in the socket
     /// while this process was paused.
-    stale_until: Mono,
+    outdated_until: Mono,
     /// An earlier reading of both local clocks. If the wall clock has since advanced by a different amount
     /// than the monotonic clock, it has jumped.
     steady_since: Option<Now>,
@@ -120,7 +120,7 @@ impl Default for Clocks {
         let far_clocks = Recent::new(FAR_CLOCKS_MAX, FAR_CLOCKS_TTL);
         Clocks {
             peers: BTreeMap::new(),
-            stale_until: Mono(0),
+            outdated_until: Mono(0),
             steady_since: None,
             far_clocks,
             off_ms: 0,
@@ -339,18 +339,18 @@ impl Clocks {
     /// clock readings are ignored for a while. Call it before setting the next deadline.
     pub fn check_pause(&mut self, now: Mono, deadline: Mono) {
         if deadline < now && now.since(deadline) >= PAUSE_THRESHOLD {
-            self.ignore_stale_readings(now);
+            self.ignore_outdated_readings(now);
         }
     }
 
     /// Ignores the clocks of other members for [`CATCH_UP_DELAY`], because their datagrams have waited in the
     /// socket.
-    pub fn ignore_stale_readings(&mut self, now: Mono) {
-        self.stale_until = now + CATCH_UP_DELAY;
+    pub fn ignore_outdated_readings(&mut self, now: Mono) {
+        self.outdated_until = now + CATCH_UP_DELAY;
     }
 
     /// Records the wall clock of another member and compares all clocks. Returns `None` if the reading may be
-    /// stale.
+    /// outdated.
     pub fn handle_reading(
         &mut self,
         now: Now,
@@ -358,7 +358,7 @@ impl Clocks {
         wall_ms: u64,
         beat_period: Duration,
     ) -> Option<OwnOffset> {
-        if now.mono < self.stale_until {
+        if now.mono < self.outdated_until {
             return None;
         }
         let ttl = CLOCK_SEND_INTERVAL.max(beat_period) * READING_TTL_INTERVALS;

@@ -22,7 +22,7 @@ const REVIVAL_FAST_SYNC_TTL: Duration = Duration::from_secs(60);
 const JOIN_FAST_SYNC_TTL: Duration = Duration::from_secs(10);
 /// For this long after a member returns from a partition, its reports of dead members count as outdated.
 /// While it was cut off, it declared all others dead.
-const STALE_VERDICT_TTL: Duration = Duration::from_secs(5);
+const OUTDATED_VERDICT_TTL: Duration = Duration::from_secs(5);
 /// How long after a partition this member still counts as recently cut off. Accusations against it in that
 /// time are attributed to the partition.
 const RECENT_PARTITION_WINDOW: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ struct CurrentHeal {
 
 impl Heal {
     pub(super) fn new() -> Heal {
-        let revived = Recent::new(REVIVED_MAX, STALE_VERDICT_TTL);
+        let revived = Recent::new(REVIVED_MAX, OUTDATED_VERDICT_TTL);
         Heal {
             current: None,
             revived,
@@ -75,7 +75,7 @@ impl Heal {
     /// Records that a dead member has returned.
     pub fn record_member_returned(&mut self, now: Mono, id: MemberId) {
         self.returned_at = Some(now);
-        self.revived.insert(now, id, now + STALE_VERDICT_TTL);
+        self.revived.insert(now, id, now + OUTDATED_VERDICT_TTL);
     }
 
     /// Records renewed contact with the member `id`: a seed has answered, or old entries may be exchanged
@@ -83,7 +83,7 @@ impl Heal {
     /// reports of deaths are outdated.
     pub fn record_contact(&mut self, now: Mono, id: MemberId, patience: Duration) {
         self.returned_at = Some(now);
-        let until = self.verdicts_outdated_until(now, id).max(now + patience.min(STALE_VERDICT_TTL));
+        let until = self.verdicts_outdated_until(now, id).max(now + patience.min(OUTDATED_VERDICT_TTL));
         self.revived.insert(now, id, until);
     }
 

@@ -5,8 +5,8 @@
 pub(crate) mod acks;
 pub(crate) mod holder_writes;
 pub(crate) mod leaving_entries;
+pub(crate) mod long_absence;
 pub mod relay;
 pub mod rumors;
-pub(crate) mod staleness;
 pub(crate) mod sync;
 pub(crate) mod transfer;

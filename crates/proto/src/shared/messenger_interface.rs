@@ -55,7 +55,7 @@ pub struct View {
     pub round_trips: RoundTrips,
 }
 
-/// Whether this event may make the messenger's membership snapshot ([`View`]) stale.
+/// Whether this event may make the messenger's membership snapshot ([`View`]) outdated.
 pub fn changes_view(event: &Event) -> bool {
     matches!(
         event,

@@ -135,7 +135,7 @@ pub(crate) struct Driver {
     buffers: Buffers,
 }
 
-/// Scratch buffers for one iteration of the loop. Their contents may be stale.
+/// Scratch buffers for one iteration of the loop. Their contents may be outdated.
 #[derive(Default)]
 struct Buffers {
     /// The receive buffer.
@@ -265,7 +265,7 @@ impl Driver {
         Box::pin(self.shut_down()).await;
     }
 
-    /// Runs `work` with this thread's buffers. A panic drops them, so no stale contents remain.
+    /// Runs `work` with this thread's buffers. A panic drops them, so no outdated contents remain.
     fn with_buffers(&mut self, work: impl FnOnce(&mut Driver)) {
         self.buffers = BUFFERS.take();
         work(self);
@@ -290,7 +290,7 @@ impl Driver {
                 self.transmit(to, &plain);
             }
         }
-        // Bypass tokio's readiness tracking when it may be stale: while the driver polls, or is so busy with
+        // Bypass tokio's readiness tracking when it may be outdated: while the driver polls, or is so busy with
         // frames that tokio does not get to update it.
         let next =
             if self.is_socket_unwatched || hit_frame_limit { Udp::receive_direct } else { Udp::receive };

@@ -72,7 +72,7 @@ impl Handle {
         let seal = &self.messages.seal;
         // Update the member list first. A message that fills the current batch is sent immediately, and must
         // also reach members that have just joined.
-        self.messages.refresh_view_if_stale();
+        self.messages.refresh_view_if_outdated();
         Ok(self.with_messenger(|messenger, now| messenger.publish_traced(now, topic, message, seal))??)
     }
 

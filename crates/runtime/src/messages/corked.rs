@@ -58,7 +58,7 @@ impl CorkedStreams {
 impl Messages {
     /// Writes all queued messages to their streams.
     pub(crate) fn flush(&self, transmit: Transmit) -> Result<(), Error> {
-        self.refresh_view_if_stale();
+        self.refresh_view_if_outdated();
         self.lock_messenger(
             |messenger, now| messenger.flush(now, &self.seal),
             Messenger::take_ready,

@@ -29,7 +29,7 @@ struct Reads {
 }
 
 pub(super) struct ViewState {
-    is_stale: AtomicBool,
+    is_outdated: AtomicBool,
     /// The members that have changed since the last refresh; `None` if the next one must copy all members.
     changed: Mutex<Option<BTreeSet<MemberId>>>,
     /// `None` until the first message, so that a member without messages keeps no copy. The lock is held during
@@ -39,7 +39,7 @@ pub(super) struct ViewState {
 
 impl Default for ViewState {
     fn default() -> ViewState {
-        ViewState { is_stale: AtomicBool::new(true), changed: Mutex::default(), reads: Mutex::default() }
+        ViewState { is_outdated: AtomicBool::new(true), changed: Mutex::default(), reads: Mutex::default() }
     }
 }
 
@@ -59,7 +59,7 @@ fn subject_of(event: &Event) -> Option<MemberId> {
 }
 
 impl Messages {
-    /// Marks the view as stale, if `event` may have changed the membership.
+    /// Marks the view as outdated, if `event` may have changed the membership.
     pub(crate) fn invalidate_view_on(&self, event: &Event) {
         if !changes_view(event) {
             return;
@@ -71,16 +71,16 @@ impl Messages {
                 _ => *changed = None,
             }
         }
-        if !self.view.is_stale.swap(true, Ordering::AcqRel) {
+        if !self.view.is_outdated.swap(true, Ordering::AcqRel) {
             self.tick_wanted.notify_one();
         }
     }
 
-    /// Refreshes the view if it is stale, so that a message also reaches members that have just joined.
-    pub(crate) fn refresh_view_if_stale(&self) {
+    /// Refreshes the view if it is outdated, so that a message also reaches members that have just joined.
+    pub(crate) fn refresh_view_if_outdated(&self) {
         // Lock first, so that this call waits if another thread is refreshing the view.
         let mut reads = lock(&self.view.reads);
-        if self.view.is_stale.load(Ordering::Acquire) {
+        if self.view.is_outdated.load(Ordering::Acquire) {
             self.read_view(&mut reads, false);
         }
     }
@@ -90,26 +90,26 @@ impl Messages {
         self.read_view(&mut lock(&self.view.reads), true);
     }
 
-    /// Refreshes a view that is in use, if it is stale or old. It also holds the round trips, which change
+    /// Refreshes a view that is in use, if it is outdated or old. It also holds the round trips, which change
     /// without an event.
     pub(super) fn refresh_view_if_due(&self) {
         let mut reads = lock(&self.view.reads);
         let Some(Reads { last_at, whole_due_at }) = *reads else { return };
-        let (now, is_stale) = (Instant::now(), self.view.is_stale.load(Ordering::Acquire));
-        if now >= last_at + if is_stale { VIEW_INTERVAL_MIN } else { VIEW_TTL } {
+        let (now, is_outdated) = (Instant::now(), self.view.is_outdated.load(Ordering::Acquire));
+        if now >= last_at + if is_outdated { VIEW_INTERVAL_MIN } else { VIEW_TTL } {
             self.read_view(&mut reads, now >= whole_due_at);
         }
     }
 
-    /// When [`Messages::refresh_view_if_due`] must next be called for a stale view.
+    /// When [`Messages::refresh_view_if_due`] must next be called for an outdated view.
     pub(super) fn view_due_at(&self) -> Option<Instant> {
-        let reads = lock(&self.view.reads).filter(|_| self.view.is_stale.load(Ordering::Acquire))?;
+        let reads = lock(&self.view.reads).filter(|_| self.view.is_outdated.load(Ordering::Acquire))?;
         Some(reads.last_at + VIEW_INTERVAL_MIN)
     }
 
     fn read_view(&self, reads: &mut Option<Reads>, is_whole: bool) {
         let now = Instant::now();
-        self.view.is_stale.store(false, Ordering::Release);
+        self.view.is_outdated.store(false, Ordering::Release);
         let changed = lock(&self.view.changed).replace(BTreeSet::new()).filter(|_| !is_whole);
         let whole_due_at = match reads.zip(changed) {
             // The counts differ if a member was replaced by its restart, or if an event is still queued.
@@ -200,7 +200,7 @@ mod tests {
         messages.refresh_view();
         let closes_streams_after = |joined: Member| {
             messages.invalidate_view_on(&Event::MemberJoined(joined));
-            closes_streams(&messages, || messages.refresh_view_if_stale())
+            closes_streams(&messages, || messages.refresh_view_if_outdated())
         };
         assert!(!closes_streams_after(add_instance(&messages, 1, 2)));
         assert_eq!(lock(&messages.messenger).member_count(), 33);
@@ -213,7 +213,7 @@ mod tests {
         let members: Vec<Member> = (1..300).map(|id| add_member(&messages, id)).collect();
         let refresh_after = |event: Event| {
             messages.invalidate_view_on(&event);
-            messages.refresh_view_if_stale();
+            messages.refresh_view_if_outdated();
             (lock(&messages.view.reads).unwrap().whole_due_at, lock(&messages.messenger).member_count())
         };
         let (first_copy, count) = refresh_after(Event::Rejoined { dropped: 0 });

@@ -3,7 +3,7 @@
 //! The versions of each key are ranked as in replication (`S14`). A key that only one store has was deleted if
 //! the other store covers its value (`S7`).
 //!
-//! Stores of earlier releases have no coverage. One of them is *stale* if it was unused for so long that tombstones
+//! Stores of earlier releases have no coverage. One of them is *outdated* if it was unused for so long that tombstones
 //! may have expired. Its key counts as deleted if it was written before the two stores were last in sync.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -89,7 +89,7 @@ struct Rival {
 
 /// Whether the store described by `left` was last used so long before `other` that it may have missed deletes
 /// whose tombstones have expired.
-fn is_stale(left: &Own, other: &Own, tombstone_lifetime: Duration) -> bool {
+fn is_outdated(left: &Own, other: &Own, tombstone_lifetime: Duration) -> bool {
     let half = u32::try_from(tombstone_lifetime.as_secs() / 2).unwrap_or(u32::MAX);
     left.seen.second() < other.seen.second().minus(half)
 }
@@ -144,9 +144,9 @@ impl Merge {
         }
     }
 
-    /// Whether the store of `own` is stale, and `entry` was written before the two stores were last in sync.
+    /// Whether the store of `own` is outdated, and `entry` was written before the two stores were last in sync.
     fn is_outdated(&self, own: Option<&Own>, entry: &Entry) -> bool {
-        own.is_some_and(|own| is_stale(own, &self.newer, self.tombstone_lifetime))
+        own.is_some_and(|own| is_outdated(own, &self.newer, self.tombstone_lifetime))
             && self.synced.is_some_and(|synced| entry.version.stamp.second() <= synced)
     }
 
@@ -239,7 +239,7 @@ impl DiskStore {
         merge.put_coverage();
 
         // Write the member rows last, atomically with the remaining entries. They decide which store counts
-        // as stale, so they must not change before a retry of this merge.
+        // as outdated, so they must not change before a retry of this merge.
         let Merge { mine, theirs, their_own, mut body, .. } = merge;
         body.extend(rows::body(&merge_lock_rows(&mine, &theirs)));
         put_members(mine, &theirs, &their_own, &mut body);

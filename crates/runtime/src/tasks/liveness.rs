@@ -209,7 +209,7 @@ pub(crate) async fn accept(shared: Arc<Shared>, mut socket: TcpStream, pending: 
 }
 
 /// Whether the peer has neither closed the connection nor sent more data. Queries the kernel, because tokio's
-/// readiness may be stale.
+/// readiness may be outdated.
 fn is_silent(socket: &TcpStream) -> bool {
     let peeked = SockRef::from(socket).peek(&mut [MaybeUninit::uninit()]);
     peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)

@@ -142,7 +142,7 @@ fn at(time: Duration, fault: Fault) -> Timed {
 #[derive(Clone, Copy, Debug)]
 pub struct Style {
     /// Rule `S7` is on.
-    pub stale_check: bool,
+    pub long_absence_check: bool,
     /// Larger clusters, three times as many suspensions and crashes, shorter splits.
     pub rough: bool,
     /// Keys have TTLs and short tombstones.
@@ -156,7 +156,7 @@ pub struct Style {
 impl Style {
     /// Whether a rule is off, so that values are expected to come back.
     pub fn is_broken(self) -> bool {
-        !self.stale_check || self.without.is_some()
+        !self.long_absence_check || self.without.is_some()
     }
 }
 
@@ -237,9 +237,9 @@ impl History {
     fn run(&self, style: Style) -> (Figures, [Vec<String>; 2]) {
         let mut config = Config::local();
         config.tombstone_lifetime = LIFETIME;
-        config.anti_entropy.stale_check = style.stale_check;
+        config.anti_entropy.long_absence_check = style.long_absence_check;
         config.anti_entropy.without =
-            if style.stale_check { style.without } else { Some(RepairRule::RepeatedDeletes) };
+            if style.long_absence_check { style.without } else { Some(RepairRule::RepeatedDeletes) };
         let mut world = World::new(self.seed, self.members, config);
         let newest = vec![BTreeMap::new(); self.members];
         let values_at = vec![BTreeSet::new(); self.members];
@@ -302,7 +302,7 @@ pub fn run(seeds: Range<u64>, style: Style, threads: usize) -> Summary {
         if style.is_broken() {
             // Only a value that the missing rule would have kept away shows that rule.
             faults.clear();
-            let intact = Style { stale_check: true, without: None, ..style };
+            let intact = Style { long_absence_check: true, without: None, ..style };
             if !back.is_empty() && !draw(seed, intact).run(intact).1[0].is_empty() {
                 back.clear();
             }
@@ -316,7 +316,8 @@ pub fn run(seeds: Range<u64>, style: Style, threads: usize) -> Summary {
 mod tests {
     use super::*;
 
-    const USUAL: Style = Style { stale_check: true, rough: false, ttls: false, without: None, trace: false };
+    const USUAL: Style =
+        Style { long_absence_check: true, rough: false, ttls: false, without: None, trace: false };
 
     #[test]
     fn no_deleted_value_returns_on_a_member_that_saw_the_delete() {
@@ -333,7 +334,10 @@ mod tests {
 
     #[test]
     fn without_s7_deleted_values_come_back() {
-        assert!((1..41).any(|seed| run(seed..seed + 1, Style { stale_check: false, ..USUAL }, 1).failed > 0));
+        assert!(
+            (1..41)
+                .any(|seed| run(seed..seed + 1, Style { long_absence_check: false, ..USUAL }, 1).failed > 0)
+        );
     }
 
     #[test]

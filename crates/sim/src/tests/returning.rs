@@ -36,12 +36,12 @@ fn key(n: usize) -> Vec<u8> {
 }
 
 /// One member is away for `share` times the lifetime of tombstones. With `disk` it crashes and restarts from
-/// its disk, otherwise it is cut off. `stale_check` switches rule `S7` on.
-fn returning(seed: u64, members: usize, share: f64, disk: bool, stale_check: bool) -> Returned {
+/// its disk, otherwise it is cut off. `long_absence_check` switches rule `S7` on.
+fn returning(seed: u64, members: usize, share: f64, disk: bool, long_absence_check: bool) -> Returned {
     let last = members - 1;
     let mut config = Config::local();
     config.tombstone_lifetime = LIFETIME;
-    config.anti_entropy.without = (!stale_check).then_some(RepairRule::RepeatedDeletes);
+    config.anti_entropy.without = (!long_absence_check).then_some(RepairRule::RepeatedDeletes);
     let mut world = World::new(seed, members, config);
     if disk {
         world.add_disks(DISK_LATENCY);

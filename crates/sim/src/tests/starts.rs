@@ -58,7 +58,7 @@ fn a_broken_rule_is_noticed() {
 
 /// Members 1 and 2 miss two versions of a key, and restart. Member 1 gets only the newest from the writer,
 /// and 2 reaches only 1. Returns whether 2 becomes ready with the value from its disk.
-fn is_ready_with_stale_value(seed: u64, without: Option<RepairRule>) -> bool {
+fn is_ready_with_outdated_value(seed: u64, without: Option<RepairRule>) -> bool {
     let mut rng = Rng::from_number(seed);
     let mut config = Config::lan();
     config.anti_entropy.without = without;
@@ -70,7 +70,7 @@ fn is_ready_with_stale_value(seed: u64, without: Option<RepairRule>) -> bool {
     (0..1_100).for_each(|key| world.write(0, &format!("k/{key}"), &b"first"[..]));
     world.run(SECOND * 10);
     let version = |world: &World| world.gossip(2).and_then(|gossip| gossip.version_of(b"k/0"));
-    let stale = version(&world);
+    let outdated = version(&world);
     (1..3).for_each(|host| world.crash(host));
     world.write(0, "k/0", &b"second"[..]);
     world.run(SECOND * 6 + rng.up_to(SECOND));
@@ -84,14 +84,14 @@ fn is_ready_with_stale_value(seed: u64, without: Option<RepairRule>) -> bool {
     while !world.gossip(2).is_some_and(|gossip| gossip.is_ready()) {
         assert!(world.step(until), "seed {seed}: not ready");
     }
-    version(&world) <= stale
+    version(&world) <= outdated
 }
 
 #[test]
 fn a_member_that_has_skipped_versions_makes_nobody_ready_without_them() {
-    let stale = |without| (0..20).filter(|seed| is_ready_with_stale_value(*seed, without)).count();
-    assert_eq!(stale(None), 0);
-    assert!(stale(Some(RepairRule::Skipped)) >= 2);
+    let outdated = |without| (0..20).filter(|seed| is_ready_with_outdated_value(*seed, without)).count();
+    assert_eq!(outdated(None), 0);
+    assert!(outdated(Some(RepairRule::Skipped)) >= 2);
 }
 
 #[test]

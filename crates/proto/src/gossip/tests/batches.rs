@@ -7,7 +7,7 @@ use crate::shared::wire::Span;
 const HOUR_MS: u64 = 3_600_000;
 
 #[test]
-fn an_old_entry_from_a_stale_member_is_not_forwarded() {
+fn an_old_entry_from_a_long_absent_member_is_not_forwarded() {
     let mut world = World::joined(3);
     let never_synced = MemberId(99);
     let now = world.now_of(0);

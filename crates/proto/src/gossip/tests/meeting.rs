@@ -56,5 +56,5 @@ fn a_member_that_had_left_before_it_was_known_was_never_synchronized() {
     (profile.id, profile.name, left.liveness) = (MemberId(7), "left".into(), Liveness::Left);
     gossip.member_table.merge(now, &left);
     gossip.handle_liveness_change(now, left.id(), None);
-    assert_eq!(gossip.staleness.last_synced(now, left.id(), &gossip.member_table), None);
+    assert_eq!(gossip.long_absence.last_synced(now, left.id(), &gossip.member_table), None);
 }

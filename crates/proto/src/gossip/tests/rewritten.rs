@@ -27,7 +27,7 @@ fn no_want_is_sent_for_versions_that_were_overwritten_immediately() {
     }
 }
 
-/// Rewrites a key for 4 s among three members that are 40 ms apart. Returns the age of the stalest read in ms, and
+/// Rewrites a key for 4 s among three members that are 40 ms apart. Returns the age of the oldest read in ms, and
 /// the number of requests that were retried to the end.
 fn rewrite_far_apart(style: Style, flush: bool, every_ms: u64, bytes: usize) -> (u64, u64) {
     let (mut world, mut config) = (World::new(), config());
@@ -38,15 +38,15 @@ fn rewrite_far_apart(style: Style, flush: bool, every_ms: u64, bytes: usize) -> 
         world.join(host, 0);
     }
     world.run(secs(8));
-    let mut stalest = 0;
+    let mut oldest = 0;
     for ms in (0..4_000).step_by(every_ms as usize) {
         world.command(0, |g, now| g.set(now, b"k", value(&format!("{ms:0bytes$}")), None)).unwrap();
         world.pass(Duration::from_millis(every_ms));
         let read = world.hosts[1].gossip.get(world.now_of(1), b"k");
         let written_at: u64 = read.map_or(0, |read| str::from_utf8(&read.value).unwrap().parse().unwrap());
-        stalest = stalest.max(ms - written_at);
+        oldest = oldest.max(ms - written_at);
     }
-    (stalest, world.hosts[1].gossip.rumors.metrics.wants_given_up)
+    (oldest, world.hosts[1].gossip.rumors.metrics.wants_given_up)
 }
 
 #[test]
@@ -54,15 +54,15 @@ fn a_pulled_key_stays_fresh_although_it_changes_within_each_round_trip() {
     let cases =
         [(Style::Pull, 20, 8), (Style::Pull, 2, 8), (Style::Pull, 20, 3_000), (Style::LazyPush, 20, 8)];
     let results = cases.map(|(style, every_ms, bytes)| rewrite_far_apart(style, true, every_ms, bytes));
-    assert!(results.iter().all(|&(stalest, given_up)| stalest <= 500 && given_up == 0), "{results:?}");
+    assert!(results.iter().all(|&(oldest, given_up)| oldest <= 500 && given_up == 0), "{results:?}");
 }
 
 #[test]
 fn a_busy_key_stays_fresh_in_pure_rounds() {
     for style in [Style::PushPull, Style::Push, Style::LazyPush] {
         for bytes in [8, 3_000] {
-            let (stalest, given_up) = rewrite_far_apart(style, false, 20, bytes);
-            assert!(stalest <= 500 && given_up == 0, "{style:?}, {bytes} bytes: {stalest} ms, {given_up}");
+            let (oldest, given_up) = rewrite_far_apart(style, false, 20, bytes);
+            assert!(oldest <= 500 && given_up == 0, "{style:?}, {bytes} bytes: {oldest} ms, {given_up}");
         }
     }
 }

@@ -23,9 +23,9 @@ fn held(world: &World, host: usize) -> usize {
 
 #[test]
 fn a_member_whose_store_was_too_small_is_ready_once_it_has_the_whole_state() {
-    // With the staleness check (`S7`), the member would soon pull the whole state again.
+    // With the check for long absences (`S7`), the member would soon pull the whole state again.
     let mut usual = config();
-    usual.anti_entropy.stale_check = false;
+    usual.anti_entropy.long_absence_check = false;
     usual.tombstone_lifetime = secs(60);
     let mut small = usual.clone();
     small.limits.entries_max = KEYS / 2;

@@ -222,7 +222,7 @@ fn two_running_members_never_hold_reports_about_each_other() {
             held += cluster.holders(0);
         }
     }
-    assert!(held > 10, "the test must produce stale reports");
+    assert!(held > 10, "the test must produce outdated reports");
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub(super) struct LivenessConnections {
     /// The peers that this member connects to.
     chosen: Vec<MemberId>,
     /// The member table's change counter when `chosen` was computed. If the counter has moved on, `chosen` is
-    /// stale.
+    /// outdated.
     chosen_at_change_count: Option<u64>,
     /// Whether members have joined that this member may need to connect to.
     pub(super) has_new_partners: bool,

@@ -276,8 +276,8 @@ impl Detector {
         let peers =
             member_table.pick(rng, size, |id| member_table.is_alive(id) && distances.is_unmeasured(id));
         let allowance = size - peers.len();
-        let stale = Some(farthest).filter(|id| !last.fresh.contains(id));
-        peers.into_iter().chain(stale).for_each(|id| distances.measure(now, id));
+        let outdated = Some(farthest).filter(|id| !last.fresh.contains(id));
+        peers.into_iter().chain(outdated).for_each(|id| distances.measure(now, id));
         distances.survey = Some(Survey {
             period_ends_at: now + SURVEY_PERIOD,
             in_range_at,

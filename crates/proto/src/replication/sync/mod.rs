@@ -459,7 +459,7 @@ impl Reconciler {
                 Known::No if large => {}
                 Known::No => unknown.push(id),
                 Known::Yes => {}
-                Known::Replaced { newer } => self.handle_stale(now, from, newer),
+                Known::Replaced { newer } => self.handle_outdated(now, from, newer),
             }
         }
         let dropped = self.fetches.dropped;
@@ -525,7 +525,7 @@ impl Reconciler {
     }
 
     /// Announces the local version `newer` to `from`, which has sent or offered an older one.
-    pub fn handle_stale(&mut self, now: Now, from: MemberId, newer: RumorId) {
+    pub fn handle_outdated(&mut self, now: Now, from: MemberId, newer: RumorId) {
         self.record_peer_activity(now, from);
         self.reannounced.add(now.mono, self.response_timeout(), from, newer);
     }

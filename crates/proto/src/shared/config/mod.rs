@@ -227,7 +227,7 @@ options! {
         /// Keeps long-absent members from resurrecting deleted values (`S7`). Simulations disable it to show
         /// that the values would come back.
         #[doc(hidden)]
-        pub stale_check: bool = true,
+        pub long_absence_check: bool = true,
         /// The size of the coverage's tables (`S7`). Simulations lower it to make them overflow.
         #[doc(hidden)]
         pub coverage_rows: usize = crate::shared::coverage::KEY_ROWS_KEPT,

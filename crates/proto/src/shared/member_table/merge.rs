@@ -49,7 +49,7 @@ impl MemberTable {
                 return Merged::Refused(Refusal::Id);
             }
             if (p.generation, p.id) < (known.generation, known.id) {
-                return Merged::Stale;
+                return Merged::Outdated;
             }
             if known.id == self.me {
                 return Merged::MyName;

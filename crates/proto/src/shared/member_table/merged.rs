@@ -30,7 +30,7 @@ pub enum Merged {
     /// The record has nothing new.
     Unchanged,
     /// The record belongs to an earlier instance of a member that has since restarted.
-    Stale,
+    Outdated,
     /// The record belongs to a newer instance with this member's own name (`J2`).
     MyName,
     /// The record was rejected.

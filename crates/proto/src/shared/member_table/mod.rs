@@ -81,7 +81,7 @@ pub struct MemberTable {
     /// Sum of the hashes of all live members. The Merkle root is derived from it.
     sum: u128,
     alive: usize,
-    /// Incremented on every change to the table, so that callers can detect stale caches.
+    /// Incremented on every change to the table, so that callers can detect outdated caches.
     changes: u64,
     members_max: usize,
     forget_after: Duration,

@@ -44,7 +44,7 @@ fn a_higher_generation_replaces_the_slot_and_retires_the_old_id() {
     assert_eq!(r.merge(NOW, &member("a", 5, 50, 3, Liveness::Alive)), Merged::New);
     let replaced = Merged::Replaced { old: MemberId(50), was: Liveness::Alive };
     assert_eq!(r.merge(NOW, &member("a", 6, 40, 0, Liveness::Alive)), replaced);
-    assert_eq!(r.merge(NOW, &member("a", 5, 50, 9, Liveness::Alive)), Merged::Stale);
+    assert_eq!(r.merge(NOW, &member("a", 5, 50, 9, Liveness::Alive)), Merged::Outdated);
     assert!(r.is_retired(MemberId(50)) && r.get(MemberId(50)).is_none());
     assert_eq!(r.successor(MemberId(50)).map(|m| m.id()), Some(MemberId(40)));
     assert_eq!(

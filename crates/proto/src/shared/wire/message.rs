@@ -502,7 +502,7 @@ messages! {
         },
         /// Reports when the sender last synchronized with each member, before old entries are exchanged
         /// (`S7`). Answered by a HISTORY. The sender's own ID appears several times;
-        /// `staleness::HistorySummary` explains those rows. 5 B, and 12 B for each row.
+        /// `long_absence::HistorySummary` explains those rows. 5 B, and 12 B for each row.
         24 "heard" History {
             /// Sent as 0, and ignored.
             unused: u16,

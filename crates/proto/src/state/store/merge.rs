@@ -36,7 +36,7 @@ pub enum MergedEntry {
     /// The store has this version already.
     Known,
     /// The store has a newer version.
-    Stale {
+    Outdated {
         /// Rumor ID of the newer version.
         newer: RumorId,
     },
@@ -190,7 +190,7 @@ impl Store {
             let states = self.phases(hash, meta, true);
             self.timeline.insert(key_hash, Some(current), &states);
         }
-        MergedEntry::Stale { newer }
+        MergedEntry::Outdated { newer }
     }
 
     fn store_winner(&mut self, hash: &EntryHash, entry: Arc<Entry>, before: Option<Replaced>) -> MergedEntry {

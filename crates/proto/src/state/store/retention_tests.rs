@@ -77,7 +77,7 @@ fn members_extend_the_winners_retention_identically() {
     let (mut a, mut b) = (store(), store());
     let (long, short) = (set(&mut a, 0, None, A), set(&mut b, 1, TTL, B));
     assert!(matches!(a.merge(at(2), &short), MergedEntry::Accepted { .. }));
-    assert!(matches!(b.merge(at(2), &long), MergedEntry::Stale { .. }));
+    assert!(matches!(b.merge(at(2), &long), MergedEntry::Outdated { .. }));
     let extended = a.inherit_retention(at(2), &key(), long.version).unwrap();
     assert_eq!(b.inherit_retention(at(2), &key(), long.version), Some(extended.clone()));
     assert_eq!(b.inherit_retention(at(2), &key(), long.version), None);

@@ -68,7 +68,7 @@ fn set_get_delete() {
     assert_eq!(s.delete(at(2), b"never", ME), Ok(None));
     assert_eq!((s.len(), s.bytes(), s.tombstones()), (0, 1, 1));
     // The delete wins over an older value that arrives from a peer.
-    assert!(matches!(s.merge(at(3), &second), MergedEntry::Stale { .. }));
+    assert!(matches!(s.merge(at(3), &second), MergedEntry::Outdated { .. }));
     assert!(matches!(s.merge(at(3), &gone), MergedEntry::Known));
     assert_eq!(s.get(at(3), b"a"), None);
 }
@@ -82,7 +82,7 @@ fn a_default_loses_to_any_other_write() {
     // An older write that arrives later still wins.
     assert!(matches!(s.merge(at(10), &entry(b"a", 1, "real")), MergedEntry::Accepted { .. }));
     assert_eq!(s.get(at(10), b"a").unwrap().value, value("real"));
-    assert!(matches!(s.merge(at(10), &default), MergedEntry::Stale { .. }));
+    assert!(matches!(s.merge(at(10), &default), MergedEntry::Outdated { .. }));
     // A default replaces a known tombstone, but loses to one that arrives later.
     s.delete(at(11), b"a", ME).unwrap();
     assert!(s.set_default(at(12), b"a", value("default"), ME).unwrap().is_some());
@@ -157,8 +157,8 @@ fn expiry_emits_an_event_and_leaves_a_tombstone_with_the_same_version() {
     assert_eq!(ended.len(), 1);
     assert!(ended[0].tombstone && ended[0].version == e.version && ended[0].value.is_empty());
     assert_eq!((s.len(), s.tombstones()), (0, 1));
-    // An older value without a TTL stays stale, but a newer one is accepted.
-    assert!(matches!(s.merge(at(2_200), &entry(b"k", 50, "old")), MergedEntry::Stale { .. }));
+    // An older value without a TTL stays outdated, but a newer one is accepted.
+    assert!(matches!(s.merge(at(2_200), &entry(b"k", 50, "old")), MergedEntry::Outdated { .. }));
     assert_eq!(s.merge(at(2_200), &e), MergedEntry::Known);
     let MergedEntry::Accepted { before, .. } = s.merge(at(2_200), &entry(b"k", 1_000, "new")) else {
         panic!("newer");

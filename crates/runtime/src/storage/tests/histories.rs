@@ -355,14 +355,14 @@ fn merging_stores_removes_and_saves_only_the_values_that_one_has_had() {
             .write(&[Write::CoveragePart { number: 0, saved }, Write::Coverage(head)])
             .unwrap();
         let mut store = open_in(&directories, "test", false, DAY).unwrap();
-        assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2], "stale directory {left}");
+        assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2], "outdated directory {left}");
         assert_eq!(store.deleted_values, 1);
         assert!(matches!(store.discard_file, Some(Ok(_))));
     }
 }
 
 #[test]
-fn merging_a_stale_store_keeps_its_unreplicated_keys_and_resurrects_no_deleted_key() {
+fn merging_an_outdated_store_keeps_its_unreplicated_keys_and_resurrects_no_deleted_key() {
     let old = 100 * 24 * HOUR;
     let long_after = old + 60 * 24 * HOUR;
     let (deleted, unknown) = (entry(1, old - HOUR, 1, 10), entry(2, old + 1_000, 1, 10));
@@ -375,7 +375,7 @@ fn merging_a_stale_store_keeps_its_unreplicated_keys_and_resurrects_no_deleted_k
         leave(&directories, left, 1, old + 2_000, &[], &all);
         leave(&directories, 3 - left, 2, long_after, &[(1, old)], &[Arc::clone(&shared)]);
         let mut store = open_in(&directories, "test", false, DAY).unwrap();
-        assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2, 3], "stale directory {left}");
+        assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2, 3], "outdated directory {left}");
         assert_eq!(store.own().unwrap().unwrap().generation, Generation(2));
         assert_eq!(directories.with_stores().unwrap(), [1]);
     }

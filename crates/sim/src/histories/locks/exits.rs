@@ -1,4 +1,4 @@
-//! Histories in which a running member looks as if it had exited (`L14`, `L17`): stale records name its
+//! Histories in which a running member looks as if it had exited (`L14`, `L17`): outdated records name its
 //! address, its address goes to another process, or firewalls reject a newcomer. Random faults follow.
 
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn any_living(c: &mut Cluster) -> usize {
 
 /// One member is paused while another restarts at its address and `spare` joins. The paused one then spreads
 /// the record of the old instance.
-fn stale_record(c: &mut Cluster, spare: usize) {
+fn outdated_record(c: &mut Cluster, spare: usize) {
     let paused = any_living(c);
     let restarted = (paused + 1 + c.rng.below(spare - 1)) % spare;
     c.pause(paused);
@@ -84,7 +84,7 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     c.hold_for = Some(hold_for);
     lock_between(&mut c, 12_000, 16_000);
     c.hold_for = None;
-    [stale_record, reused_address, rejected_newcomer][(seed % 3) as usize](&mut c, members);
+    [outdated_record, reused_address, rejected_newcomer][(seed % 3) as usize](&mut c, members);
     c.hold_for = Some(hold_for);
     for _ in 0..rng.below(6) {
         happen(&mut c);

@@ -252,9 +252,9 @@ impl Net {
                     MergedEntry::Accepted { .. } => {
                         p.sync.handle_arrived(now, id, MergeOutcome::Stored);
                     }
-                    MergedEntry::Stale { newer } => {
+                    MergedEntry::Outdated { newer } => {
                         if p.sync.handle_arrived(now, id, MergeOutcome::Known).wanted {
-                            p.sync.handle_stale(now, from_id, newer);
+                            p.sync.handle_outdated(now, from_id, newer);
                         }
                     }
                     MergedEntry::Known | MergedEntry::Refused(_) => {

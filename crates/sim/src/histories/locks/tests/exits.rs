@@ -22,7 +22,7 @@ fn is_found_only_without(rule: LockRule, kind: u64, violation: &str) {
 }
 
 #[test]
-fn a_stale_record_marks_no_running_member_as_exited() {
+fn an_outdated_record_marks_no_running_member_as_exited() {
     is_found_only_without(LockRule::FirstHand, 0, "counts as exited");
 }
 

@@ -39,8 +39,8 @@ fn member_table(me: u64, others: &[u64]) -> MemberTable {
     member_table
 }
 
-fn staleness() -> Staleness {
-    Staleness::new(&Config::lan(), at(0))
+fn long_absence() -> LongAbsence {
+    LongAbsence::new(&Config::lan(), at(0))
 }
 
 fn summary(began: u64, table: &[(u64, u64)]) -> HistorySummary {
@@ -101,7 +101,7 @@ fn summary_round_trips_through_the_wire_format() {
 
 #[test]
 fn match_advances_all_live_peers_but_no_dead_or_returned_ones() {
-    let mut a = staleness();
+    let mut a = long_absence();
     let mut r = member_table(1, &[2, 3, 4]);
     assert_eq!(a.last_synced(at(500), MemberId(1), &r), Some(second(500)), "self is always now");
     a.handle_match(at(100), MemberId(2), second(97), &r);
@@ -118,7 +118,7 @@ fn match_advances_all_live_peers_but_no_dead_or_returned_ones() {
 
 #[test]
 fn late_match_with_a_dead_peer_keeps_its_sync_time() {
-    let mut a = staleness();
+    let mut a = long_absence();
     let mut r = member_table(1, &[2, 3]);
     r.set_liveness(at(100).mono, MemberId(3), Liveness::Dead);
     a.handle_gone(at(100), MemberId(3), &r);
@@ -129,7 +129,7 @@ fn late_match_with_a_dead_peer_keeps_its_sync_time() {
 
 #[test]
 fn sync_time_of_a_dead_peer_predates_its_silence() {
-    let mut a = staleness();
+    let mut a = long_absence();
     let mut r = member_table(1, &[2, 3]);
     a.handle_match(at(1_000), MemberId(2), second(1_000), &r);
     r.set_liveness(at(1_000).mono, MemberId(3), Liveness::Dead);
@@ -141,7 +141,7 @@ fn sync_time_of_a_dead_peer_predates_its_silence() {
 
 #[test]
 fn old_entries_need_a_recent_match_or_a_history_exchange() {
-    let mut a = staleness();
+    let mut a = long_absence();
     let mut r = member_table(1, &[2]);
     assert!(a.may_exchange_old(at(10), MemberId(2), &r));
     assert!(a.may_exchange_old(at(u64::from(DAY / 8)), MemberId(2), &r));
@@ -164,7 +164,7 @@ fn old_entries_need_a_recent_match_or_a_history_exchange() {
 
 #[test]
 fn history_request_is_answered_but_a_response_is_not() {
-    let (mut a, mut b) = (staleness(), staleness());
+    let (mut a, mut b) = (long_absence(), long_absence());
     let (ra, rb) = (member_table(1, &[2]), member_table(2, &[1]));
     let request = a.next_request(at(5), MemberId(2), &ra);
     let take = |m: Option<Message>, from| HistorySummary::from_message(MemberId(from), m.unwrap()).unwrap();
@@ -177,7 +177,7 @@ fn history_request_is_answered_but_a_response_is_not() {
 
 #[test]
 fn empty_joining_member_adopts_the_history_of_its_source() {
-    let mut a = Staleness::new(&Config::lan(), at(99_998));
+    let mut a = LongAbsence::new(&Config::lan(), at(99_998));
     let mut r = member_table(1, &[]);
     for id in [2, 3] {
         r.merge(at(99_999), &member(id));
@@ -199,7 +199,7 @@ fn empty_joining_member_adopts_the_history_of_its_source() {
 
 #[test]
 fn pulling_member_exchanges_history_only_with_its_source() {
-    let mut a = Staleness::new(&Config::lan(), at(LATE));
+    let mut a = LongAbsence::new(&Config::lan(), at(LATE));
     let mut r = member_table(1, &[]);
     for id in [2, 3] {
         r.merge(at(LATE), &member(id));
@@ -229,7 +229,7 @@ fn pulling_member_exchanges_history_only_with_its_source() {
 fn history_received_during_a_takeover_is_postponed_for_up_to_5_s() {
     let r = member_table(1, &[2, 3]);
     for (after, is_handled) in [(1, true), (6, false)] {
-        let mut a = Staleness::new(&Config::lan(), at(LATE));
+        let mut a = LongAbsence::new(&Config::lan(), at(LATE));
         a.handle_pull(at(LATE), MemberId(2), false, &r);
         a.handle_history(at(LATE), MemberId(3), summary(0, &[(3, LATE)]), &r);
         a.handle_joined();
@@ -243,7 +243,7 @@ fn history_received_during_a_takeover_is_postponed_for_up_to_5_s() {
 
 #[test]
 fn postponed_history_is_dropped_when_its_sender_becomes_the_source() {
-    let (mut a, r) = (Staleness::new(&Config::lan(), at(LATE)), member_table(1, &[2, 3]));
+    let (mut a, r) = (LongAbsence::new(&Config::lan(), at(LATE)), member_table(1, &[2, 3]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_history(at(LATE), MemberId(3), summary(0, &[(3, LATE)]), &r);
     a.handle_source(MemberId(3));
@@ -252,7 +252,7 @@ fn postponed_history_is_dropped_when_its_sender_becomes_the_source() {
 
 #[test]
 fn an_old_member_awaits_the_history_of_a_source_without_entries() {
-    let (mut a, r) = (staleness(), member_table(1, &[2, 3]));
+    let (mut a, r) = (long_absence(), member_table(1, &[2, 3]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_joined();
     a.handle_no_entries(at(LATE), MemberId(2));
@@ -261,7 +261,7 @@ fn an_old_member_awaits_the_history_of_a_source_without_entries() {
 
 #[test]
 fn request_right_after_a_response_is_answered() {
-    let (mut a, r) = (staleness(), member_table(1, &[2]));
+    let (mut a, r) = (long_absence(), member_table(1, &[2]));
     assert!(a.next_request(at(1), MemberId(2), &r).is_some());
     let answers =
         [(); 2].map(|()| a.handle_history(at(1), MemberId(2), summary(0, &[(1, 1), (2, 1)]), &r).1.is_some());
@@ -272,7 +272,7 @@ fn request_right_after_a_response_is_answered() {
 #[test]
 fn second_history_of_the_source_is_answered_with_the_adopted_history() {
     for has_send_failed in [false, true] {
-        let (mut a, r) = (Staleness::new(&Config::lan(), at(LATE)), member_table(1, &[2]));
+        let (mut a, r) = (LongAbsence::new(&Config::lan(), at(LATE)), member_table(1, &[2]));
         a.handle_pull(at(LATE), MemberId(2), false, &r);
         assert!(a.next_request(at(LATE), MemberId(2), &r).is_some());
         if has_send_failed {
@@ -290,7 +290,7 @@ fn second_history_of_the_source_is_answered_with_the_adopted_history() {
 fn takeover_finishes_without_history_if_the_source_is_gone_or_silent() {
     let r = member_table(1, &[2]);
     let pulled = || {
-        let mut a = Staleness::new(&Config::lan(), at(LATE));
+        let mut a = LongAbsence::new(&Config::lan(), at(LATE));
         a.handle_pull(at(LATE), MemberId(2), false, &r);
         assert!(a.next_request(at(LATE), MemberId(2), &r).is_some());
         a.handle_gone(at(LATE), MemberId(9), &r);
@@ -311,7 +311,7 @@ fn takeover_finishes_without_history_if_the_source_is_gone_or_silent() {
 #[test]
 fn a_restarted_member_judges_its_absence_by_the_stored_table() {
     let met = |stored: &[(MemberId, Second)]| {
-        let mut a = Staleness::new(&Config::lan(), at(LATE));
+        let mut a = LongAbsence::new(&Config::lan(), at(LATE));
         a.handle_accepted(Stamp::at(Wall(START * 1_000)));
         a.restore(stored, &member_table(1, &[]));
         let r = member_table(1, &[2]);
@@ -326,7 +326,7 @@ fn a_restarted_member_judges_its_absence_by_the_stored_table() {
 
 #[test]
 fn entries_become_old_at_half_the_grace_period() {
-    let a = staleness();
+    let a = long_absence();
     let now = at(LATE);
     let edge = Stamp::at(Wall((START + LATE - u64::from(HALF)) * 1_000 + 999));
     assert!(a.is_old(now, edge) && !a.is_old(now, Stamp::at(Wall(edge.wall().0 + 1))));
@@ -336,8 +336,8 @@ fn entries_become_old_at_half_the_grace_period() {
 #[test]
 fn disabled_check_allows_old_entries_with_any_peer() {
     let mut config = Config::lan();
-    config.anti_entropy.stale_check = false;
-    let mut a = Staleness::new(&config, at(0));
+    config.anti_entropy.long_absence_check = false;
+    let mut a = LongAbsence::new(&config, at(0));
     let r = member_table(1, &[2]);
     a.handle_new_member(MemberId(2));
     assert!(
@@ -349,7 +349,7 @@ fn disabled_check_allows_old_entries_with_any_peer() {
 #[test]
 fn takeover_adopts_the_sync_times_of_the_source() {
     let r = member_table(1, &[2, 3]);
-    let mut a = Staleness::new(&Config::lan(), at(LATE));
+    let mut a = LongAbsence::new(&Config::lan(), at(LATE));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_history(at(LATE), MemberId(2), summary(0, &[(2, LATE), (3, 5_000)]), &r);
     a.handle_joined();
@@ -361,7 +361,7 @@ fn takeover_adopts_the_sync_times_of_the_source() {
 
 #[test]
 fn stalled_pull_stops_accepting_old_entries() {
-    let mut a = staleness();
+    let mut a = long_absence();
     let r = member_table(1, &[2]);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_accepted(Stamp::at(Wall((START + LATE - 100) * 1_000)));
@@ -374,7 +374,7 @@ fn stalled_pull_stops_accepting_old_entries() {
 
 #[test]
 fn match_after_a_long_absence_advances_only_that_peer() {
-    let mut a = staleness();
+    let mut a = long_absence();
     let r = member_table(1, &[2, 3]);
     a.handle_match(at(100), MemberId(2), second(97), &r);
     a.handle_match(at(LATE), MemberId(2), second(LATE - 3), &r);
@@ -385,7 +385,7 @@ fn match_after_a_long_absence_advances_only_that_peer() {
 #[test]
 fn takeover_without_old_entries_discards_the_restored_table() {
     let r = member_table(1, &[2, 3]);
-    let mut a = Staleness::new(&Config::lan(), at(LATE));
+    let mut a = LongAbsence::new(&Config::lan(), at(LATE));
     a.restore(&[(MemberId(3), second(LATE - 20))], &r);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_history(at(LATE), MemberId(2), summary(0, &[(2, LATE), (3, 7_000)]), &r);
@@ -394,7 +394,7 @@ fn takeover_without_old_entries_discards_the_restored_table() {
 
 #[test]
 fn history_is_old_after_half_the_grace_period_until_a_download() {
-    let a = Staleness::new(&Config::lan(), at(100));
+    let a = LongAbsence::new(&Config::lan(), at(100));
     assert!(!a.has_old_history(at(100 + u64::from(HALF))));
     assert!(
         a.has_old_history(at(101 + u64::from(HALF))),

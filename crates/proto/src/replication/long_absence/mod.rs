@@ -63,7 +63,7 @@ struct SentHistory {
 
 /// Tracks when each peer was last synchronized, and decides which peers may exchange old entries with this
 /// member.
-pub struct Staleness {
+pub struct LongAbsence {
     enabled: bool,
     /// The age at which an entry counts as old: half of the tombstone lifetime.
     old_secs: u32,
@@ -108,15 +108,15 @@ pub struct Staleness {
     pub was_down_long: bool,
 }
 
-impl Staleness {
+impl LongAbsence {
     /// Creates the state for a member with an empty store.
-    pub fn new(config: &Config, now: Now) -> Staleness {
+    pub fn new(config: &Config, now: Now) -> LongAbsence {
         let secs = |d: Duration| u32::try_from(d.as_secs()).unwrap_or(u32::MAX);
         let detector = &config.detector;
         let table_bytes = config.frame_bytes_max().min(1 << 20).saturating_sub(1_024 + HEADER_BYTES);
         let start = now.wall.second();
-        Staleness {
-            enabled: config.anti_entropy.stale_check,
+        LongAbsence {
+            enabled: config.anti_entropy.long_absence_check,
             old_secs: secs(config.tombstone_lifetime) / 2,
             synced_secs: secs(config.tombstone_lifetime) / 8,
             silence_secs: secs(detector.patience * 2 + detector.beat_period * 2),
@@ -146,7 +146,7 @@ impl Staleness {
         self.enabled && !stamp.is_default() && stamp.second() <= now.wall.second().minus(self.old_secs)
     }
 
-    /// The newest timestamp for which [`Staleness::is_old`] is true.
+    /// The newest timestamp for which [`LongAbsence::is_old`] is true.
     pub fn newest_old_stamp(&self, now: Now) -> Stamp {
         let next = now.wall.second().minus(self.old_secs).plus(1);
         Stamp(Stamp::at(Wall(u64::from(next.0) * 1_000)).0.saturating_sub(1))
@@ -274,7 +274,7 @@ impl Staleness {
     }
 
     /// Records that `successor` has taken the name of `old`, and probably its storage directory. Call it before
-    /// [`Staleness::handle_forgotten`].
+    /// [`LongAbsence::handle_forgotten`].
     pub fn handle_restart(&mut self, old: MemberId, was_live: bool, successor: MemberId) {
         let shares_time = was_live && !self.never_synced.contains(&old);
         let synced_at = self.separated.get(&old).copied().or(shares_time.then_some(self.last_match));
