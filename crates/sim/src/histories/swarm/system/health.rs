@@ -1,5 +1,5 @@
 //! The problems that `health()` derives from the protocol's signals, with the delays of
-//! `crates/runtime/src/health.rs`.
+//! `crates/runtime/src/health/`.
 
 use std::collections::BTreeMap;
 use std::fmt;
