@@ -45,10 +45,11 @@ export interface ClusterOptions {
   advertise?: string | undefined
   /**
    * The `host:port` addresses to join through, or a function that returns them, possibly async. List every
-   * member that may start first, because the others wait for a seed (docs/production/networking.md#seeds). Default `[]`.
+   * member that may start first, because the others wait for a seed (docs/production/networking.md#seeds).
    *
    * A function must return all seeds, and throw if it cannot: an empty first result starts a new cluster. If it
    * calls a rate-limited API, allow for four calls a second from the whole cluster, and more while members start.
+   * Default `[]`.
    */
   seeds?: readonly string[] | (() => readonly string[] | Promise<readonly string[]>) | undefined
   /**
