@@ -120,7 +120,7 @@ pub enum Command {
     Deletes {
         #[arg(long, default_value_t = 10_000)]
         histories: u64,
-        /// Switches the check for stale members off; succeeds only if a value then comes back
+        /// Switches the check for long absences off; succeeds only if a value then comes back
         #[arg(long)]
         without_s7: bool,
         /// More members and more faults
@@ -190,7 +190,7 @@ pub enum LockHistories {
     Foundings,
     /// Faults while the voters decide on a term
     Terms,
-    /// Stale records, reused addresses and firewalls that reject
+    /// Outdated records, reused addresses and firewalls that reject
     Exits,
     /// Restarts of all seeds together, beside running members
     Seeds,

@@ -145,7 +145,7 @@ impl Merge {
     }
 
     /// Whether the store of `own` is outdated, and `entry` was written before the two stores were last in sync.
-    fn is_outdated(&self, own: Option<&Own>, entry: &Entry) -> bool {
+    fn is_outdated_entry(&self, own: Option<&Own>, entry: &Entry) -> bool {
         own.is_some_and(|own| is_outdated(own, &self.newer, self.tombstone_lifetime))
             && self.synced.is_some_and(|synced| entry.version.stamp.second() <= synced)
     }
@@ -173,7 +173,7 @@ impl Merge {
                 self.rivals.push(Rival { key_hash: *key_hash, mine: version, theirs: Arc::clone(entry) });
             }
             Some(version) => return entry.version > version,
-            None if self.is_outdated(Some(&self.their_own), entry) => self.outdated.push(row.clone()),
+            None if self.is_outdated_entry(Some(&self.their_own), entry) => self.outdated.push(row.clone()),
             None => return true,
         }
         false
@@ -188,7 +188,7 @@ impl Merge {
         let their_default = self.their_defaults.get(key_hash);
         let is_deleted = match self.theirs.coverage.rows() {
             Some(_) => their_coverage.proves_delete(self.newer.seen, *key_hash, entry),
-            None => their_default.is_none() && self.is_outdated(self.mine.own.as_ref(), entry),
+            None => their_default.is_none() && self.is_outdated_entry(self.mine.own.as_ref(), entry),
         };
         if is_deleted {
             rows::put(their_default.unwrap_or(&Write::NoEntry { key_hash: *key_hash }), &mut self.body);
