@@ -13,7 +13,7 @@ export interface RunOptions {
 }
 
 export const ROOT: string
-export const tools: Record<'npm' | 'ts' | 'cargo' | 'ava' | 'biome' | 'typecheck', string[]>
+export const tools: Record<'npm' | 'ts' | 'cargo' | 'git' | 'ava' | 'biome' | 'typecheck', string[]>
 export function run(
   line: string[],
   options?: RunOptions,

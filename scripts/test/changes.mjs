@@ -1,6 +1,6 @@
 // @ts-check
 // Finds out whether the files that a part reads have changed since a commit.
-import { run, tools } from '../build/tools.mjs'
+import { ROOT, run, tools } from '../build/tools.mjs'
 
 /** The lines that change after every release. A changed dependency still counts, because its checksum changes too. */
 const IGNORED = ['^version = ', '^  PREVIOUS_RELEASE: '].map((line) => `--ignore-matching-lines=${line}`)
@@ -14,7 +14,7 @@ const IGNORED = ['^version = ', '^  PREVIOUS_RELEASE: '].map((line) => `--ignore
  * @param {string} [cwd] the clone; by default this one
  * @returns {Promise<boolean>}
  */
-export async function isUnchanged(base, paths, cwd) {
+export async function isUnchanged(base, paths, cwd = ROOT) {
   /** @type {(...args: string[]) => Promise<boolean>} */
   const printsNothing = async (...args) => {
     const { code, stdout } = await run([...tools.git, ...args, '--', ...paths], {
