@@ -10,7 +10,7 @@ const rank = (file) => (LONG.test(file) ? 0 : 1)
 
 export default {
   files: ['__test__/**/*.spec.ts'],
-  extensions: { ts: 'module' },
+  extensions: ['ts'],
   nodeArguments: ['--import=@oxc-node/core/register'],
   require: ['./scripts/test/worker-setup.cjs'],
   environmentVariables: {

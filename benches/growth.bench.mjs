@@ -49,7 +49,7 @@ async function expire() {
   await write(() => endAt - Date.now())
   await sleep(endAt - 1_000 - Date.now())
   let [longest, first] = [0, undefined]
-  for (let last = performance.now(); expired < KEYS; ) {
+  for (let last = performance.now(); expired < KEYS;) {
     await turn()
     const now = performance.now()
     longest = Math.max(longest, now - last)

@@ -8,7 +8,7 @@ import { start, until } from './processes.mjs'
 const BURST_WRITES = 3
 
 /**
- * Compiles an example's `server.ts`, because Node.js 20 cannot run TypeScript. Returns the URL of the script.
+ * Compiles an example's `server.ts`, because Node.js runs no TypeScript in an installed package. Returns the script's URL.
  *
  * @param {string} example
  */

@@ -5,7 +5,6 @@ import { offAbort, onAbort } from './common/abort.js'
 import { dataHandoversOf, handOverDataFinally } from './common/attached.js'
 import { AbortError, attempt, callAddon, HearsayError, stoppedError } from './common/errors.js'
 import type { Member } from './common/member.js'
-import { type Deferred, deferred } from './common/promises.js'
 import { BULK_TRIPS } from './common/round-trips.js'
 import { IS_NODE } from './common/runtime.js'
 import { performance, setImmediate } from './common/timers.js'
@@ -47,7 +46,7 @@ export class Lifecycle implements ComponentHost {
   readonly #lifetime: Lifetime
   readonly #portSharing = new PortSharing()
   readonly #turn = new TurnLimit()
-  readonly #stopped = deferred<void>()
+  readonly #stopped = Promise.withResolvers<void>()
   /** The seeds that `start` has found to be on other machines, while this member is on loopback. */
   readonly #remoteSeeds = new Set<string>()
   #phase: Phase = 'starting'
@@ -57,7 +56,7 @@ export class Lifecycle implements ComponentHost {
    * Settles when the current step of `start` completes: first the driver's start, then the join. Rejected if
    * the member stops.
    */
-  #pendingStartStep: Deferred<void> | undefined
+  #pendingStartStep: PromiseWithResolvers<void> | undefined
   /** The initial join, which bootstraps a cluster if `seeds` is empty. Undefined for a discovery function. */
   #firstJoin: Promise<void> | undefined
   /**
@@ -155,7 +154,7 @@ export class Lifecycle implements ComponentHost {
   async start(): Promise<void> {
     const { signal, seeds, joinTimeoutMs } = this.#options
     const { health, joining, log, waiters } = this.components
-    const started = deferred<void>()
+    const started = Promise.withResolvers<void>()
     this.#pendingStartStep = started
     onAbort(signal, this.#stopOnAbort)
     try {
@@ -166,7 +165,7 @@ export class Lifecycle implements ComponentHost {
       this.#registerInternalResponders()
       this.callOr(undefined, (native) => native.watchEventLoop(() => outsideTrace(this.#answerPing), IS_NODE))
       log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
-      const joined = deferred<void>()
+      const joined = Promise.withResolvers<void>()
       this.#pendingStartStep = joined
       warnOfMistakes(this.#options, log)
       warnOfReadableStore(this.#options.storage?.path, log)

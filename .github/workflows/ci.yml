@@ -25,7 +25,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - uses: ./.github/actions/rust
         with:
@@ -55,28 +55,12 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - uses: ./.github/actions/rust
         with:
           components: clippy,rust-src
       - run: npm run lint:targets
-
-  minimum-rust:
-    name: oldest supported Rust
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
-    steps:
-      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
-        with:
-          persist-credentials: false
-      - name: The rust-version of Cargo.toml
-        id: oldest
-        run: sed -n 's/^rust-version = "\(.*\)"/version=\1/p' Cargo.toml >>"$GITHUB_OUTPUT"
-      - uses: ./.github/actions/rust
-        with:
-          version: ${{ steps.oldest.outputs.version }}
-      - run: cargo check --workspace --all-targets --locked
 
   cargo:
     name: cargo test (${{ matrix.os }})
@@ -103,14 +87,14 @@ jobs:
       fail-fast: false
       matrix:
         suffix: [linux-x64-gnu, darwin-arm64, win32-x64-msvc]
-        node: [20, 22, 24, 26]
+        node: [26]
         include:
           - { suffix: linux-x64-gnu, os: ubuntu-24.04 }
           - { suffix: darwin-arm64, os: macos-15 }
           - { suffix: win32-x64-msvc, os: windows-2025 }
-          - { suffix: linux-arm64-gnu, os: ubuntu-24.04-arm, node: 24 }
-          - { suffix: darwin-x64, os: macos-15-intel, node: 24 }
-          - { suffix: win32-arm64-msvc, os: windows-11-arm, node: 24 }
+          - { suffix: linux-arm64-gnu, os: ubuntu-24.04-arm, node: 26 }
+          - { suffix: darwin-x64, os: macos-15-intel, node: 26 }
+          - { suffix: win32-arm64-msvc, os: windows-11-arm, node: 26 }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
     steps:
@@ -143,9 +127,9 @@ jobs:
       matrix:
         suffix: [linux-x64-musl]
         os: [ubuntu-24.04]
-        node: [20, 22, 24, 26]
+        node: [26]
         include:
-          - { suffix: linux-arm64-musl, os: ubuntu-24.04-arm, node: 24 }
+          - { suffix: linux-arm64-musl, os: ubuntu-24.04-arm, node: 26 }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
     steps:
@@ -175,7 +159,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
@@ -197,7 +181,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
-          node-version: 24
+          node-version: 26
           cache: npm
       - uses: ./.github/actions/rust
       - run: npm run demo -- --json

@@ -1,5 +1,4 @@
 import test, { type ExecutionContext } from 'ava'
-import { deferred } from '../../ts/common/promises.js'
 import { type Host, World } from '../simulation/cache-model.js'
 
 const KEYS = Array.from({ length: 30 }, (_, i) => `k${i}`)
@@ -135,7 +134,7 @@ test.serial('a member that reports no blocks is probed and then skipped', async 
 
 test.serial('a delete keeps waiting for a slow member that answers the probe', async (t) => {
   const { a, blocked: slow, within } = await start(t)
-  const backlog = deferred<void>()
+  const backlog = Promise.withResolvers<void>()
   // The handshake after its reset would also show that it runs.
   a.intercept = async () => ({ is: 'done' })
   slow.intercept = async (request, answer) => {
@@ -283,7 +282,7 @@ test.serial('hidden values are dropped if a peer may still be reporting', async 
 for (const reason of ['rejected', 'hidden']) {
   test.serial(`a new owner still fetches values that were ${reason} during the handover`, async (t) => {
     const { world, database, join, a, b, blocked, within, readAll } = await start(t)
-    const report = deferred<void>()
+    const report = Promise.withResolvers<void>()
     if (reason === 'hidden') {
       blocked.intercept = async (request, answer) => {
         if (request.ask === 'missed') await report.promise

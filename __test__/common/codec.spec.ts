@@ -81,8 +81,7 @@ test('the JSON codec rejects values that JSON would drop or change, and names th
     [new URLSearchParams('a=1'), 'URLSearchParams'],
     [new FormData(), 'FormData'],
     [/x/, 'RegExp'],
-    // The `Iterator` class exists from Node.js 22.
-    [[1].values(), 'Iterator' in globalThis ? 'Iterator' : 'Array Iterator'],
+    [[1].values(), 'Iterator'],
     [{ account: new Account() }, 'Account at account'],
   ]
   for (const [value, what] of refused) {

@@ -12,7 +12,6 @@ import express from 'express'
 import session from 'express-session'
 import Fastify from 'fastify'
 import type { JsonText } from '../../ts/common/codec.js'
-import { deferred } from '../../ts/common/promises.js'
 import type { Cluster } from '../../ts/index.js'
 import { sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
@@ -316,7 +315,7 @@ for (const outcome of ['resolve', 'reject'] as const) {
     const sessions = sessionsOf(web, 'express-session')
     const space = web.namespace('express-session', { codec: 'json' })
     const polls = countPolls(web)
-    const pollsImmediately = async (sid: string, answer = deferred<unknown>()) => {
+    const pollsImmediately = async (sid: string, answer = Promise.withResolvers<unknown>()) => {
       space.request = () => answer.promise
       const before = polls()
       const written = sessions.set(sid, inDays(1), 1_000)
@@ -326,7 +325,7 @@ for (const outcome of ['resolve', 'reject'] as const) {
       await written
       return hasPolled
     }
-    const overtaken = deferred<unknown>()
+    const overtaken = Promise.withResolvers<unknown>()
     t.false(await pollsImmediately('first', overtaken))
     t.true(await pollsImmediately('second'))
     overtaken[outcome](new Error('late'))

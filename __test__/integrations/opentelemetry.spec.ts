@@ -14,7 +14,7 @@ import {
   trace,
 } from '@opentelemetry/api'
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics'
-import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node'
+import { InMemorySpanExporter } from '@opentelemetry/sdk-trace'
 import * as conventions from '@opentelemetry/semantic-conventions/incubating'
 import anyTest, { type ExecutionContext } from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
@@ -26,13 +26,13 @@ import { CONTEXT_TOPIC } from '../../ts/messages/envelope.js'
 import { presence } from '../../ts/presence/index.js'
 import { faults } from '../../ts/testing.js'
 import { startSteadyMember } from '../support/steady.js'
+import { startTracingSdk } from '../support/tracing-sdk.mjs'
 import { until } from '../support/until.js'
 
 // The SDK is global, so the tests run serially.
 const test = anyTest.serial
 const exporter = new InMemorySpanExporter()
-const provider = new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] })
-provider.register()
+startTracingSdk(exporter)
 const tracer = trace.getTracer('test')
 test.beforeEach(() => exporter.reset())
 
@@ -387,7 +387,7 @@ test('a propagator that reads the active context continues the trace', async (t)
   const call = everyCall(a, b, traceId)
   t.teardown(() => {
     propagation.disable()
-    provider.register()
+    startTracingSdk(exporter)
   })
   // Imitate Sentry: its manager activates a copy of a context, and its propagator injects only the active
   // one.
@@ -527,7 +527,7 @@ test('an exception in a propagator or template does not fail the call', async (t
   const call = everyCall(a, b, traceId)
   t.teardown(() => {
     propagation.disable()
-    provider.register()
+    startTracingSdk(exporter)
   })
   const broken: TextMapPropagator[] = [
     { inject: fail, extract: (given) => given, fields: () => [] },

@@ -1,7 +1,6 @@
 // Session changes that race on different servers.
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import { deferred } from '../../ts/common/promises.js'
 import type { Cluster } from '../../ts/index.js'
 import { type Sessions, sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { hostOf } from '../../ts/state/state.js'
@@ -221,7 +220,7 @@ test('of two concurrent calls of regenerate(), all servers keep the same one, wh
 test('regenerate() fails if another server has started a later generation before it is confirmed', async (t) => {
   const { clusters, servers } = await start(t)
   const [a, b] = servers
-  const confirmed = deferred<unknown>()
+  const confirmed = Promise.withResolvers<unknown>()
   spaceOf(clusters[0]).request = () => confirmed.promise
   hostOf(clusters[0].state).durability.acknowledgements = () => new Promise(() => {})
   const first = regenerate(a, 'session 0', 'first')

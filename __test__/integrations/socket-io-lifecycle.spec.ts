@@ -4,7 +4,6 @@ import type { AddressInfo } from 'node:net'
 import test, { type ExecutionContext } from 'ava'
 import { Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
-import { deferred } from '../../ts/common/promises.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
 import type { HearsayAdapter } from '../../ts/integrations/socket-io/adapter.js'
@@ -294,7 +293,7 @@ test('requests do not wait for a crashed server that only its late broadcast nam
 test('calls before the member starts act on local clients immediately, and on the others in order', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
-  const started = deferred<Cluster>()
+  const started = Promise.withResolvers<Cluster>()
   const near = await server(
     t,
     createAdapter(() => started.promise, PATIENT),
@@ -508,7 +507,7 @@ test('a namespace that reopens during its handover handles a server-side event o
   const sender = far.io.of('/team-1')
   const socket = await client(t, `${near.url}/team-1`)
   const { recovery } = near.io.of('/team-1').adapter as HearsayAdapter
-  const handover = deferred<void>()
+  const handover = Promise.withResolvers<void>()
   Object.assign(recovery as object, { handOver: () => handover.promise })
   socket.disconnect()
   await until(() => !near.io._nsps.has('/team-1'))

@@ -3,7 +3,6 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { io as connect } from 'socket.io-client'
 import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
-import { deferred } from '../../ts/common/promises.js'
 import { performance } from '../../ts/common/timers.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
@@ -383,7 +382,7 @@ for (const handover of ['timely', 'late']) {
     await untilCount(2, a, b)
     const [busy, quiet] = [await ChatUser.connect(t, a, 'busy'), await ChatUser.connect(t, a)]
     const slow = next().namespace('socket.io', { codec: values })
-    const answer = deferred<string[]>()
+    const answer = Promise.withResolvers<string[]>()
     slow.respond('restored', () => answer.promise)
     await slow.request('m1', 'servers', [['/', 'ab', 'all', true, [0, 0, 0, false]]], { timeoutMs: 60_000 })
     // The closing server has declared the others dead, so its handover may reach them at any time.

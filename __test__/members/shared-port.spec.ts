@@ -50,7 +50,6 @@ for (const form of ['no seeds', 'their own port', 'a function'] as const) {
 
 const CLUSTER_WORKER = `
   process.send = () => {}
-  process.getBuiltinModule = undefined // as in Node.js 21 to 22.2
   Object.assign((await import('node:cluster')).default, { isWorker: true })`
 const pm2 = (exec_mode: string, number: string): string =>
   `Object.assign(process.env, ${JSON.stringify({ exec_mode, instance_var: 'NUMBER', NUMBER: number })})`

@@ -1,6 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { deferred } from '../../ts/common/promises.js'
 import type { Caller, Cluster } from '../../ts/index.js'
 import { Inbound } from '../../ts/messages/inbound.js'
 import { createSteadyCluster, PATIENT } from '../support/steady.js'
@@ -40,7 +39,7 @@ for (const [where, index] of [
     await using tc = await createSteadyCluster(2)
     const [caller, worker] = [tc.clusters[index], tc.clusters[1]] as [Cluster, Cluster]
     const counts = respondUntilAborted(worker)
-    const [release, ran] = [deferred<void>(), [] as unknown[]]
+    const [release, ran] = [Promise.withResolvers<void>(), [] as unknown[]]
     worker.respond('work', (name) => ran.push(name) && release.promise, { concurrency: 1, queueMax: 3 })
     const first = caller.request('m1', 'work', 'first', PATIENT)
     await until(() => ran.length === 1)
@@ -127,7 +126,7 @@ test.serial("an abandoned request in an integration's namespace still runs", asy
   await using tc = await createSteadyCluster(2)
   const [caller, worker] = tc.clusters as [Cluster, Cluster]
   const [, responding] = [caller, worker].map((member) => new Inbound(member.namespace('sessions')))
-  const [release, ran] = [deferred<void>(), [] as unknown[]]
+  const [release, ran] = [Promise.withResolvers<void>(), [] as unknown[]]
   const isNumber = (value: unknown): value is number => typeof value === 'number'
   responding?.respond('work', isNumber, (n) => ran.push(n) && release.promise, {
     concurrency: 1,

@@ -69,7 +69,7 @@ test.serial(
 test.serial('a store bound to the tracing channel is active in the handler', async (t) => {
   await using a = await startSteadyMember({ name: 'a' })
   const store = new AsyncLocalStorage<string | undefined>()
-  const { start } = tracingChannel<string | undefined, TraceEvent>('hearsay:handle')
+  const { start } = tracingChannel<TraceEvent, string | undefined>('hearsay:handle')
   start.bindStore(store, (event) => event.topic)
   t.teardown(() => void start.unbindStore(store))
   a.respond('which', () => store.getStore())

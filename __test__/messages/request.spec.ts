@@ -3,7 +3,6 @@ import test from 'ava'
 import { Status } from '../../ts/addon/codes.js'
 import type { MemberEvent } from '../../ts/addon/packed.js'
 import { cache } from '../../ts/cache/index.js'
-import { deferred } from '../../ts/common/promises.js'
 import { afterPendingReads } from '../../ts/common/timers.js'
 import { Cluster, type HearsayError } from '../../ts/index.js'
 import { Cancellations } from '../../ts/messages/cancellation.js'
@@ -280,8 +279,8 @@ const options = { tags }
  */
 async function starting(old: Cluster): Promise<() => Promise<Cluster>> {
   const bind = await freeAddress()
-  const seeds = deferred<string[]>()
-  const isBound = deferred<void>()
+  const seeds = Promise.withResolvers<string[]>()
+  const isBound = Promise.withResolvers<void>()
   // The seed function is called once the port is bound.
   const later = (): Promise<string[]> => {
     isBound.resolve()
@@ -320,7 +319,7 @@ test.serial(
 test('an error after the abort of its signal is no failure of a responder, unless it has no signal', async (t) => {
   await using tc = await createSteadyCluster(2, { logger: {} })
   const [a, b] = tc.clusters as [Cluster, Cluster]
-  const cancelled = deferred<void>()
+  const cancelled = Promise.withResolvers<void>()
   let started = 0
   b.respond('unaware', async () => {
     started++

@@ -70,7 +70,12 @@ export const HOST_TESTS = {
   '@opentelemetry/api': {
     specs: ['opentelemetry'],
     scenarios: ['opentelemetry'],
-    users: ['@opentelemetry/sdk-metrics', '@opentelemetry/sdk-trace-node'],
+    users: [
+      '@opentelemetry/sdk-metrics',
+      '@opentelemetry/sdk-trace',
+      '@opentelemetry/core',
+      '@opentelemetry/context-async-hooks',
+    ],
   },
   '@fastify/session': { specs: ['express-session', 'differential/sessions'], scenarios: ['sessions'] },
   'koa-session': { scenarios: ['sessions'] },

@@ -92,7 +92,7 @@ test('the package comes with the licences of all crates and npm packages in it',
   // @ts-expect-error: a script without types
   const { notices } = await import('../../scripts/release/notices.mjs')
   const committed = readFileSync(join(root, 'LICENSE-THIRD-PARTY'), 'utf8')
-  for (const crate of ['tokio', 'libloading', 'napi', 'windows-sys', 'dns-lookup', 'cross-spawn', 'isexe'])
+  for (const crate of ['tokio', 'libloading', 'napi', 'windows-sys', 'dns-lookup', 'cross-spawn', 'path-key'])
     t.regex(committed, new RegExp(`^- ${crate} \\d`, 'm'))
   // What only helps to compile is in no binary.
   t.notRegex(committed, /^- (syn|napi-derive|hearsay-\w+) /m)

@@ -5,7 +5,7 @@ import { promisify } from 'node:util'
 import * as hocuspocus from '@hocuspocus/server'
 import { NestFactory } from '@nestjs/core'
 import { SpanKind, trace } from '@opentelemetry/api'
-import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node'
+import { InMemorySpanExporter } from '@opentelemetry/sdk-trace'
 import { Aedes } from 'aedes'
 import test from 'ava'
 import { rateLimit } from 'express-rate-limit'
@@ -34,6 +34,7 @@ import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, extendLeases, makeSteady } from '../support/steady.js'
+import { startTracingSdk } from '../support/tracing-sdk.mjs'
 import { until } from '../support/until.js'
 
 const timeoutMs = 60_000
@@ -307,7 +308,7 @@ test('hearsayStorage calls a cluster function again until it has succeeded once'
 
 test('instrument(lazyCluster) traces a request in a namespace', async (t) => {
   const exporter = new InMemorySpanExporter()
-  new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register()
+  startTracingSdk(exporter)
   instrument(lazy)
   peer.namespace('traced').respond('ping', () => 'pong')
   const traced = (await lazy()).namespace('traced')

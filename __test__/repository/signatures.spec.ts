@@ -323,8 +323,6 @@ const events = async (is: Is, cluster: Cluster): Promise<void> => {
         is<Member>()(event.member)
     }
   }
-  // @ts-expect-error past tense
-  cluster.on('memberJoin', () => {})
   // @ts-expect-error a member has a name, not a text
   cluster.on('memberDied', (member: string) => void member)
 }
@@ -414,8 +412,6 @@ const rings = (is: Is, cluster: Cluster): void => {
   cluster.ring({ vnodes: 1 })
   // @ts-expect-error it follows the cluster
   ring.add({ name: 'a' })
-  // @ts-expect-error past tense or not, there is one event
-  ring.on('changed', () => {})
 
   const members = [{ name: 'a', weight: 2, zone: 'x' }, { name: 'b' }]
   const alone = new HashRing(members, { virtualNodes: 10, zoneAware: true })

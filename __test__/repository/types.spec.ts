@@ -123,8 +123,6 @@ function typed(cluster: Cluster<Schema>, plain: Cluster): void {
   cluster.on('memberJoined', (member) => sure<Same<typeof member, Member>>())
   cluster.on('partitionHealed', ({ members }) => sure<Same<typeof members, string[]>>())
   cluster.on('lagged', ({ source }) => sure<Same<typeof source, 'events' | 'watch' | 'broadcasts'>>())
-  // @ts-expect-error no such event
-  cluster.on('memberJoin', () => {})
   const event = {} as ClusterEvent
   if (event.type === 'seedFailed') sure<Same<typeof event.seed, string>>()
   if (event.type === 'memberDied') sure<Same<typeof event.member, Member>>()

@@ -14,15 +14,7 @@ import { EVERYONE, type Session } from './socket-io-checker.js'
 
 /** With `quiet`, clients keep their offsets, so only the rules for sessions tell a stale copy from the latest. */
 export type Trouble =
-  | 'quiet'
-  | 'deploy'
-  | 'script'
-  | 'crash'
-  | 'pause'
-  | 'block'
-  | 'partition'
-  | 'busy'
-  | 'evict'
+  'quiet' | 'deploy' | 'script' | 'crash' | 'pause' | 'block' | 'partition' | 'busy' | 'evict'
 
 const FAULTS: readonly Trouble[] = ['crash', 'pause', 'block', 'partition']
 const CLIENTS = 10

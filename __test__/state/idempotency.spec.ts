@@ -2,7 +2,6 @@
 import { createHash, randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import test from 'ava'
-import { deferred } from '../../ts/common/promises.js'
 import type { Cluster } from '../../ts/index.js'
 import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
@@ -18,7 +17,7 @@ const recipeOn = (cluster: Cluster): Idempotent => load(cluster, createHash, ran
 test('the idempotency recipe runs concurrent retries once, and replays the response after its member has left', async (t) => {
   await using tc = await createSteadyCluster(3)
   const servers = tc.clusters.map(recipeOn)
-  const finish = deferred<void>()
+  const finish = Promise.withResolvers<void>()
   const [ranOn, responses]: [number[], Response[]] = [[], []]
   const calls = [...servers, ...servers].map(async (serve, i) => {
     const response = await serve('acme', 'k', 'POST /orders', async () => {

@@ -39,7 +39,7 @@ test('keys and entries page through a state, and never leave their namespace', a
   for (const [i, state] of states.entries()) {
     for (const limit of [97, 1_024, 1_251, 5_000]) {
       const paged: string[] = []
-      for (let isFull = true; isFull; ) {
+      for (let isFull = true; isFull;) {
         const page = state.keys({ prefix: 'k/', after: paged.at(-1), limit })
         t.is(page.length, Math.min(limit, keys.length - paged.length))
         paged.push(...page)

@@ -71,7 +71,7 @@ async function build(entry: string): Promise<string> {
       packages: 'external',
       format: 'esm',
       platform: 'node',
-      target: 'node20.19',
+      target: 'node26',
     }),
   )
   return file

@@ -41,8 +41,7 @@ export async function child(script: string, options: ChildOptions = {}): Promise
   const needsLoader = /\.ts['"]/.test(script)
   const library = options.fromDist ? built : needsLoader ? entry : pathToFileURL(await bundle(entry))
   const source = `import { Cluster } from ${JSON.stringify(library.href)}\n${script}`
-  // The loader of TypeScript calls what Node.js 26 deprecates, and stderr is the script's.
-  const loader = needsLoader ? ['--disable-warning=DEP0205', '--import=@oxc-node/core/register'] : []
+  const loader = needsLoader ? ['--import=@oxc-node/core/register'] : []
   const args = [...nodeArguments, ...loader, '--input-type=module', '--eval', source]
   args.push(...(options.arguments === undefined ? [] : ['--', ...options.arguments]))
   return new Promise((resolve, reject) => {

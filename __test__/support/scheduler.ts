@@ -78,7 +78,7 @@ export class Scheduler {
    * Lets the promises that a task has resolved run, before the next task. It gets the task's return value.
    */
   protected settle(_result?: unknown): Promise<void> | undefined {
-    return new Promise(setImmediate)
+    return new Promise((resolve) => setImmediate(resolve))
   }
 
   #pop(): Task {

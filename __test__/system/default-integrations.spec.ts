@@ -1,7 +1,6 @@
 // Guarantees of integrations whose other tests have longer timeouts or leases than users have.
 import * as hocuspocus from '@hocuspocus/server'
 import { context, propagation, trace } from '@opentelemetry/api'
-import { NodeTracerProvider } from '@opentelemetry/sdk-trace-node'
 import test from 'ava'
 import { createCache } from 'cache-manager'
 import { Keyv } from 'keyv'
@@ -19,6 +18,7 @@ import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createDefaultCluster, playRounds, watchFallbacks } from '../support/defaults.js'
 import { staggerTests } from '../support/stagger.js'
 import { PATIENT } from '../support/steady.js'
+import { startTracingSdk } from '../support/tracing-sdk.mjs'
 import { until } from '../support/until.js'
 
 /** Makes one thing on each of the first two members. */
@@ -26,7 +26,7 @@ const pair = <T>(clusters: readonly Cluster[], make: (cluster: Cluster) => T) =>
   clusters.slice(0, 2).map(make) as [T, T]
 const upTo = (count: number): number[] => [...Array(count).keys()]
 
-new NodeTracerProvider().register()
+startTracingSdk()
 staggerTests()
 
 test('with default options, Hocuspocus servers fetch unsaved changes, converge, and store all changes', async (t) => {

@@ -22,7 +22,7 @@ export type Asked = { members: number; set?: string } | 'leave'
 const options = (workerData ?? JSON.parse(process.env.MEMBER_OPTIONS ?? '{}')) as ClusterOptions
 const say = (told: Partial<Told>): unknown =>
   parentPort ? parentPort.postMessage(told) : process.send?.(told)
-const close = (): void => (parentPort ? parentPort.close() : process.disconnect())
+const close = (): void => (parentPort ? parentPort.close() : process.disconnect?.())
 
 async function answer(cluster: Cluster, asked: Asked): Promise<void> {
   if (asked === 'leave') {

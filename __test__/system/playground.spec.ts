@@ -348,7 +348,7 @@ serial('the page reports the packets that the tap had no room for', async (t) =>
   const sent = (): number =>
     cluster.metrics().socket.datagramBytesSent + cluster.metrics().socket.frameBytesSent
   // The playground cannot drain the taps while this blocks the event loop.
-  for (const enough = sent() + 4 * 2 ** 20; sent() < enough; ) {
+  for (const enough = sent() + 4 * 2 ** 20; sent() < enough;) {
     for (let n = 0; n < 100; n++) cluster.namespace('flood').state.set(`${n}`, 'x'.repeat(1_000))
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20)
   }

@@ -1,7 +1,7 @@
 import test from 'ava'
 import { child } from '../support/child.js'
 
-// `process.memoryUsage()` omits reported memory on Node.js 20, so the test reads V8's trace.
+// The test reads the reported memory from V8's trace of each collection.
 test('trees, rings and detectors report their native memory to the garbage collector until they are freed', async (t) => {
   const { stdout, stderr } = await child(
     `

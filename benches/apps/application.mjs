@@ -97,7 +97,7 @@ export class Application {
   /** Waits until each of `sent` messages has reached both other processes, and returns the latencies. */
   async #awaitDeliveries(/** @type {number} */ sent) {
     let times = []
-    for (const end = now() + CALL_TIMEOUT_MS; times.length < sent * (PROCESSES - 1); ) {
+    for (const end = now() + CALL_TIMEOUT_MS; times.length < sent * (PROCESSES - 1);) {
       if (now() > end) throw new Error(`${times.length} deliveries for ${sent} messages`)
       await sleep(50)
       times = times.concat(...(await this.#fleet.all('takeDeliveries')), this.#socketDeliveries.take())
@@ -174,7 +174,7 @@ export class Application {
       return (await Promise.all(samples)).flat()
     }
     const samples = Promise.all(names.map(sample))
-    for (const end = now() + ms; fault !== undefined && now() < end; ) await FAULTS[fault](processes.at(-1))
+    for (const end = now() + ms; fault !== undefined && now() < end;) await FAULTS[fault](processes.at(-1))
     return samples
   }
 

@@ -2,7 +2,7 @@
 import { ok, strictEqual } from 'node:assert'
 import { context, metrics, propagation, ROOT_CONTEXT, SpanKind, trace } from '@opentelemetry/api'
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics'
-import { NodeTracerProvider } from '@opentelemetry/sdk-trace-node'
+import { startTracingSdk } from '../../__test__/support/tracing-sdk.mjs'
 import type { Cluster } from '../../ts/index.js'
 import { instrument } from './library.js'
 import type { Contender, Resources, Task } from './measure.js'
@@ -14,13 +14,11 @@ const SCRAPES = 100
 type Echo = () => Promise<unknown>
 type Pair = [client: Cluster, server: Cluster]
 
-/** Registers a tracer provider until the task ends, because its context manager slows every promise. */
+/** Registers a tracer provider until the task ends, so that it affects no other task. */
 function startTracing(resources: Resources): void {
-  resources
-    .add(new NodeTracerProvider(), () => {
-      for (const api of [trace, context, propagation]) api.disable()
-    })
-    .register()
+  resources.add(startTracingSdk(), () => {
+    for (const api of [trace, context, propagation]) api.disable()
+  })
 }
 
 /** Runs `work` in a new span below the active context. */

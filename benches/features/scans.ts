@@ -2,7 +2,6 @@
 import { strictEqual } from 'node:assert'
 import { promisify } from 'node:util'
 import { Aedes } from 'aedes'
-import { deferred } from '../../ts/common/promises.js'
 import { need } from '../messaging/kinds/need.mjs'
 import { cache, counters, HearsayPersistence, HearsaySessions } from './library.js'
 import type { Contender, Resources, Task } from './measure.js'
@@ -108,10 +107,10 @@ const awaitsDuringLoads: Task = {
     const cluster = await startMember(resources)
     const caches = Array.from({ length: size }, (_, n) => cache(cluster, `table-${n}`))
     const awaitMany = () => times(100_000, async () => {})
-    let [finish, loads] = [deferred<undefined>(), [] as Promise<unknown>[]]
+    let [finish, loads] = [Promise.withResolvers<undefined>(), [] as Promise<unknown>[]]
     const startLoads = () =>
       times(size, (n) => {
-        const started = deferred<void>()
+        const started = Promise.withResolvers<void>()
         const load = (): Promise<undefined> => {
           started.resolve()
           return finish.promise
@@ -122,7 +121,7 @@ const awaitsDuringLoads: Task = {
     const finishLoads = async (): Promise<void> => {
       finish.resolve(undefined)
       await Promise.all(loads)
-      ;[finish, loads] = [deferred(), []]
+      ;[finish, loads] = [Promise.withResolvers(), []]
     }
     return [
       { prepare: startLoads, run: awaitMany },

@@ -1,6 +1,5 @@
 import type { Redis } from 'ioredis'
 import { makeSteady } from '../../__test__/support/steady.js'
-import { deferred } from '../../ts/common/promises.js'
 import type { Cluster } from '../../ts/index.js'
 import { need } from '../messaging/kinds/need.mjs'
 import { startServer } from '../servers.mjs'
@@ -56,7 +55,7 @@ export async function callEach<S>(
 /** Waits for deliveries without polling, which would cost CPU time. */
 export class Arrivals {
   #missing = 0
-  #complete = deferred<void>()
+  #complete = Promise.withResolvers<void>()
 
   readonly add = (): void => {
     if (--this.#missing === 0) this.#complete.resolve()
@@ -65,7 +64,7 @@ export class Arrivals {
   /** Runs `send`, and resolves after `count` further calls of `add`. */
   async after(count: number, send: () => Promise<void>): Promise<void> {
     this.#missing = count
-    this.#complete = deferred()
+    this.#complete = Promise.withResolvers()
     await Promise.all([send(), this.#complete.promise])
   }
 }

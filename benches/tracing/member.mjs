@@ -2,10 +2,11 @@
 
 import { setImmediate } from 'node:timers/promises'
 import { context, ROOT_CONTEXT, TraceFlags, trace } from '@opentelemetry/api'
-import { NodeTracerProvider, RandomIdGenerator } from '@opentelemetry/sdk-trace-node'
+import { RandomIdGenerator } from '@opentelemetry/sdk-trace'
 import { answer } from '../../__test__/support/calls.mjs'
+import { startTracingSdk } from '../../__test__/support/tracing-sdk.mjs'
 
-new NodeTracerProvider().register()
+startTracingSdk()
 const ids = new RandomIdGenerator()
 const PAYLOAD = 'x'.repeat(98)
 

@@ -1,4 +1,4 @@
-FROM node:22-slim
+FROM node:26-slim
 WORKDIR /app
 # An application of yours has a package.json and a lock file here, and `npm ci`.
 # <install>

@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url'
 import { build } from 'esbuild'
 import { start, until } from '../processes.mjs'
 
-// Node.js 20 cannot run TypeScript, so the server is compiled first.
+// Node.js runs no TypeScript in an installed package, so the server is compiled first.
 const file = new URL('../../.example-fastify/server.mjs', import.meta.url)
 await build({
   entryPoints: [fileURLToPath(new URL('server.ts', import.meta.url))],

@@ -1,13 +1,17 @@
 // What the three services share: the OpenTelemetry SDK, and an instrumented member.
-import { SpanKind } from '@opentelemetry/api'
-import { NodeTracerProvider } from '@opentelemetry/sdk-trace-node'
+import { context, propagation, SpanKind, trace } from '@opentelemetry/api'
+import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
+import { W3CTraceContextPropagator } from '@opentelemetry/core'
+import { TracerProvider } from '@opentelemetry/sdk-trace'
 import { Cluster } from 'hearsay'
 import { instrument } from 'hearsay/opentelemetry'
 import { seeds } from '../processes.mjs'
 
 /** Starts the SDK, then the member of a service. */
 export async function startService(service) {
-  new NodeTracerProvider({ spanProcessors: [toCollector(service)] }).register()
+  trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [toCollector(service)] }))
+  context.setGlobalContextManager(new AsyncLocalStorageContextManager())
+  propagation.setGlobalPropagator(new W3CTraceContextPropagator())
   const cluster = await Cluster.start({ seeds: seeds(), tags: { service } })
   instrument(cluster)
   return cluster

@@ -77,7 +77,7 @@ export async function compileModules(directories, target) {
     treeShaking: false,
     format: 'esm',
     platform: 'node',
-    target: 'node20.19',
+    target: 'node26',
     sourcemap: true,
     sourcesContent: false,
     plugins: [relocate(modules)],

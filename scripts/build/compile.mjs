@@ -129,23 +129,6 @@ const inlinePage = {
   },
 }
 
-/**
- * Puts cross-spawn into a file of its own. It is CommonJS, for which the bundler would add a dynamic `require` to the file that the
- * command line shares with the library, and users' bundlers warn of that.
- *
- * @type {import('esbuild').Plugin}
- */
-const spawnApart = {
-  name: 'spawn-apart',
-  setup({ onResolve }) {
-    onResolve({ filter: /^cross-spawn$/ }, async ({ path }) => {
-      const outfile = join(DIST, 'cross-spawn.cjs')
-      await build({ absWorkingDir: ROOT, entryPoints: [path], outfile, bundle: true, platform: 'node' })
-      return { path: './cross-spawn.cjs', external: true }
-    })
-  },
-}
-
 /** @param {import('esbuild').BuildOptions} options */
 function bundle(options) {
   return build({
@@ -162,9 +145,9 @@ function bundle(options) {
     chunkNames: '[name]-[hash]',
     format: 'esm',
     platform: 'node',
-    target: 'node20.19',
+    target: 'node26',
     metafile: true,
-    plugins: [together, inlinePage, spawnApart],
+    plugins: [together, inlinePage],
     // `"sideEffects": false` in package.json is for the bundlers of users. Here it would undo the plugin.
     ignoreAnnotations: true,
     logLevel: 'warning',
@@ -206,8 +189,8 @@ if (code === 0) {
     const supported = { 'dynamic-import': false }
     // Stack traces point into these files, so the code stays readable. Comments are removed by the first pass, because the declarations
     // have them.
-    const { code: bare } = await transform(text, { minifyWhitespace: true, target: 'node20.19' })
-    const how = { format: 'cjs', platform: 'node', target: 'node20.19', banner, supported }
+    const { code: bare } = await transform(text, { minifyWhitespace: true, target: 'node26' })
+    const how = { format: 'cjs', platform: 'node', target: 'node26', banner, supported }
     const { code } = await transform(bare, how)
     // Without its formatting, code has an indented line only inside a template literal, which must not change.
     const indented = /^ /m.test(bare) ? code : indentWithTabs(code, 2)

@@ -60,10 +60,7 @@ const binaries = (root) => readdirSync(join(root, 'native')).filter((name) => na
 
 const versionOf = (root) => JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')).version
 
-/**
- * No package may run a script while it is installed: our own one would start this file again. The warnings are only about test
- * dependencies that ask for a newer Node.js.
- */
+/** No package may run a script while it is installed: our own one would start this file again. */
 export const NPM_CI = [...tools.npm, 'ci', '--no-audit', '--no-fund', '--ignore-scripts', '--loglevel=error']
 
 /** @type {Promise<void> | undefined} */

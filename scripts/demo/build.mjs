@@ -17,7 +17,7 @@ const FOR_NODE = {
   bundle: true,
   format: 'esm',
   platform: 'node',
-  target: 'node20.19',
+  target: 'node26',
   // Bundled CommonJS libraries require the modules of Node.js.
   banner: { js: "const require = process.getBuiltinModule('module').createRequire(import.meta.url)" },
   logLevel: 'error',

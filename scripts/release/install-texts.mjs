@@ -11,7 +11,7 @@ const { name } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).re
 /** What users pass to `npm install`. The alias keeps the manual's imports valid under another name. */
 const SPECIFIER = name === 'hearsay' ? name : `hearsay@npm:${name}`
 
-const NEEDS = 'Node.js 20.19 or later on Linux, macOS or Windows'
+const NEEDS = 'Node.js 26 or later on Linux, macOS or Windows'
 
 const BUILD = shellBlock(
   ['npm run setup', 'npm run pack', 'cd ../my-app && npm install ../hearsay/hearsay-0.3.0.tgz'].join('\n'),
@@ -25,7 +25,7 @@ const RELEASES = {
 /** For each file the texts for the time before and after the first release. */
 const TEXTS = {
   'README.md': {
-    before: `hearsay is not on npm yet, so you build it from a clone of its repository. You need ${NEEDS}, Rust 1.90 or later, and a C compiler. The build takes [a few minutes](docs/production/toolchains.md#build-times), and runs [only on the platform that built it](docs/production/toolchains.md#building-for-a-container). Run these commands in the clone, with your project \`my-app\` beside it:
+    before: `hearsay is not on npm yet, so you build it from a clone of its repository. You need ${NEEDS}, Rust 1.100 or later, and a C compiler. The build takes [a few minutes](docs/production/toolchains.md#build-times), and runs [only on the platform that built it](docs/production/toolchains.md#building-for-a-container). Run these commands in the clone, with your project \`my-app\` beside it:
 
 ${BUILD}`,
     after: `${shellBlock(`npm install ${SPECIFIER}`)}
@@ -33,7 +33,7 @@ ${BUILD}`,
 You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,
   },
   'docs/start/getting-started.md': {
-    before: `hearsay is not on npm yet, so you build it from a clone of its repository. You need ${NEEDS}, Rust 1.90 or later, and a C compiler. The build takes [a few minutes](../production/toolchains.md#build-times), and runs [only on the platform that built it](../production/toolchains.md#building-for-a-container). Run these commands in the clone, with your project \`my-app\` beside it:
+    before: `hearsay is not on npm yet, so you build it from a clone of its repository. You need ${NEEDS}, Rust 1.100 or later, and a C compiler. The build takes [a few minutes](../production/toolchains.md#build-times), and runs [only on the platform that built it](../production/toolchains.md#building-for-a-container). Run these commands in the clone, with your project \`my-app\` beside it:
 
 ${BUILD}`,
     after: shellBlock(`npm install ${SPECIFIER}`),

@@ -284,7 +284,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
     // Skip duplicate keys: a key's former owner may still hold a value that it has sent to the new owner.
     const listed = new Set<string>()
     for (const name of [this.#peers.me, ...this.#peers.instances.keys()]) {
-      for (let [token, tries] = [0, 0]; tries < LIST_ATTEMPTS_MAX && !this.#peers.isSkipped(name); ) {
+      for (let [token, tries] = [0, 0]; tries < LIST_ATTEMPTS_MAX && !this.#peers.isSkipped(name);) {
         const request = { ask: 'list' as const, token, prefix }
         let reply: Reply
         try {

@@ -46,13 +46,8 @@ interface LoadCall {
   outer: LoadCall | undefined
 }
 
-/**
- * The load in whose async context the current code runs. All caches share it, because Node.js 20 and 22 copy
- * the store of each enabled `AsyncLocalStorage` to every promise of the process.
- */
+/** The load in whose async context the current code runs. All caches share it, so that a cycle through several is found. */
 const currentLoad = /* @__PURE__ */ new AsyncLocalStorage<LoadCall>()
-/** Number of loads in progress, in all caches. */
-let runningLoadCount = 0
 
 /**
  * Handles local cache misses. It queries the key's owner, which returns either the value or a token that
@@ -122,7 +117,7 @@ export class MissHandler {
       let end = this.#clock.now() + this.#times.loadMs
       let token: number | undefined
       let before: string | undefined
-      for (let failures = 0; failures < OWNER_FAILURES_MAX; ) {
+      for (let failures = 0; failures < OWNER_FAILURES_MAX;) {
         const owner = this.#peers.ownership.ownerOf(key)
         if (owner === undefined) break
         if (this.#clock.now() > end) {
@@ -254,7 +249,6 @@ export class MissHandler {
     let outer = currentLoad.getStore()
     while (outer?.hasEnded) outer = outer.outer
     const run: LoadCall = { handler: this, key, hasEnded: false, outer }
-    runningLoadCount++
     try {
       const loaded = currentLoad.run(run, async () => ({ value: await load(key, loading) }))
       const found = await this.#clock.within(loaded, loadMs)
@@ -276,9 +270,6 @@ export class MissHandler {
     } finally {
       run.hasEnded = true
       this.counts.loadMs += this.#clock.now() - began
-      // Disable the `AsyncLocalStorage` after the last load. While it is enabled, Node.js 20 and 22 call its
-      // hooks for every promise of the process.
-      if (--runningLoadCount === 0) currentLoad.disable()
     }
   }
 }

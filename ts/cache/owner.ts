@@ -1,6 +1,5 @@
 import type { Clock } from '../common/clock.js'
 import { classifyFailure, isUnanswered } from '../common/peer-failure.js'
-import { type Deferred, deferred } from '../common/promises.js'
 import { GrantedLoad, type Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { type Entry, entryToValue } from './store.js'
@@ -30,7 +29,7 @@ export class Owner {
    * The promised result of each load. An entry is created only if a request waits for that load, which is
    * rare.
    */
-  readonly #outcomes = new WeakMap<GrantedLoad, Deferred<Reply>>()
+  readonly #outcomes = new WeakMap<GrantedLoad, PromiseWithResolvers<Reply>>()
   /**
    * The token that identifies the next load. It starts at a random number, so that tokens differ between
    * owners and across restarts. Tokens are even: the odd number after each is for `#serveAfter`.
@@ -190,7 +189,7 @@ export class Owner {
   /** Waits up to `LONG_POLL_MS` for the result of a load, and answers `wait` if it is still running. */
   async #awaitLoad(load: GrantedLoad): Promise<Reply> {
     this.waits++
-    const outcome = this.#outcomes.get(load) ?? deferred<Reply>()
+    const outcome = this.#outcomes.get(load) ?? Promise.withResolvers<Reply>()
     this.#outcomes.set(load, outcome)
     const reply = await this.#clock.within(outcome.promise, LONG_POLL_MS)
     if (reply !== undefined) return this.#shareOutcome(load, reply)

@@ -81,7 +81,7 @@ export class PeerRequests {
   async notify(name: string, run: string, request: CacheRequest): Promise<Reply | undefined> {
     const sentAt = this.#clock.now()
     const waitForReply = this.#keepOpen(name, request)
-    for (let [timeouts, unknown] = [0, 0]; this.#peers.instances.get(name) === run; ) {
+    for (let [timeouts, unknown] = [0, 0]; this.#peers.instances.get(name) === run;) {
       if (this.#peers.isInstanceSkipped(name, run)) {
         this.#recordUnanswered(name, sentAt)
         this.#peers.recordFallback(name)

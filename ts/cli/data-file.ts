@@ -32,7 +32,7 @@ export async function withInputFile<T>(path: string, work: (source: InputFile) =
     if (stats.isDirectory()) throw new UsageError(`cannot read ${plain(path)}: it is a directory`)
     if (!stats.isFile()) return await work(await bufferInMemory(file.createReadStream({ autoClose: false })))
     return await work(async function* () {
-      for (let position = 0; ; ) {
+      for (let position = 0; ;) {
         const { buffer, bytesRead } = await file.read(
           Buffer.allocUnsafe(CHUNK_BYTES),
           0,

@@ -14,7 +14,7 @@ export const UNKNOWN_ENCODING =
 /** Yields the lines of `bytes` with their line ends. In UTF-16, other characters can end a piece too. */
 function* splitAfterLineEnds(bytes: Uint8Array): Generator<Uint8Array> {
   let start = 0
-  for (let end = 0; end < bytes.length; ) {
+  for (let end = 0; end < bytes.length;) {
     const byte = bytes[end++]
     if (byte !== 0x0a && byte !== 0x0d) continue
     // The second byte of a line end in UTF-16LE.

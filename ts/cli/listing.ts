@@ -51,7 +51,7 @@ export async function* fetchEntryPages(
   hasValues: boolean,
 ): AsyncGenerator<Entry[]> {
   let after: string | undefined
-  for (let more = true; more; ) {
+  for (let more = true; more;) {
     const query: [string, string][] = [
       ['prefix', prefix],
       ['limit', hasValues ? '1000' : '10000'],

@@ -31,7 +31,7 @@ async function waitUntilAgentCanLock(
   wait: number,
 ): Promise<void> {
   const end = Date.now() + wait * 1_000
-  for (let isReported = false; ; ) {
+  for (let isReported = false; ;) {
     const timeoutMs = Math.min(Math.max(end - Date.now(), 1), POLL_TIMEOUT_S * 1_000)
     try {
       await client.request(pathWithSegment('v1/locks/ready/', key), {

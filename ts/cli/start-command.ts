@@ -2,7 +2,7 @@
 // cmd.exe can run.
 import { type ChildProcess, type SpawnOptions, spawnSync } from 'node:child_process'
 import { win32 } from 'node:path'
-import spawn from 'cross-spawn'
+import { spawn } from 'cross-spawn'
 import { messageOf } from '../common/errors.js'
 import { CommandFailed } from './args.js'
 

@@ -45,7 +45,7 @@ export const isCarrier = (text: string): boolean =>
 /** Decodes a trace context. The text must have passed {@link isCarrier}. */
 export function decodeCarrier(text: string): Carrier {
   const carrier: Carrier = {}
-  for (let at = 0; at < text.length; ) {
+  for (let at = 0; at < text.length;) {
     const colon = text.indexOf(':', at)
     const end = text.indexOf('\n', colon)
     carrier[text.slice(at, colon)] = text.slice(colon + 1, end)

@@ -2,22 +2,6 @@ import { offAbort, onAbort } from './abort.js'
 import { AbortError, HearsayError } from './errors.js'
 import { sleep } from './timers.js'
 
-/** A promise with the functions that settle it. */
-export interface Deferred<T> {
-  readonly promise: Promise<T>
-  resolve(value: T | PromiseLike<T>): void
-  reject(error: unknown): void
-}
-
-/** `Promise.withResolvers`, which Node.js 20 lacks. */
-export function deferred<T>(): Deferred<T> {
-  let settle: Omit<Deferred<T>, 'promise'> | undefined
-  const promise = new Promise<T>((resolve, reject) => {
-    settle = { resolve, reject }
-  })
-  return { promise, ...(settle as Omit<Deferred<T>, 'promise'>) }
-}
-
 /**
  * Awaits `promise` for at most `ms` milliseconds, then rejects with `ERR_HEARSAY_TIMEOUT`. The underlying
  * work continues.

@@ -67,11 +67,10 @@ const INTERNAL_NAMESPACE_PREFIX = 'hearsay/'
 export const isInternal = (namespace: string | undefined): boolean =>
   namespace?.startsWith(INTERNAL_NAMESPACE_PREFIX) === true
 
-/** The tracing channels. Node.js 20 holds channels weakly, so these references keep them alive. */
-const callChannels = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:call')
-const handlerChannels = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:handle')
+const callChannels = /* @__PURE__ */ tracingChannel<TraceEvent, unknown>('hearsay:call')
+const handlerChannels = /* @__PURE__ */ tracingChannel<TraceEvent, unknown>('hearsay:handle')
 
-type Channels = TracingChannel<unknown, TraceEvent>
+type Channels = TracingChannel<TraceEvent, unknown>
 
 /**
  * Whether any of the five tracing channels has a subscriber. Runtimes other than Node.js lack

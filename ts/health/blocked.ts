@@ -1,4 +1,4 @@
-import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
+import { type ELDHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
 import { clearTimeout, performance, setImmediate, setTimeout } from '../common/timers.js'
 
 // Measures how long this thread's event loop is blocked, from how late a timer fires. A busy loop is measured
@@ -20,7 +20,7 @@ const IDLE_UTILIZATION_MAX = 0.1
 let watchers = 0
 let timer: NodeJS.Timeout | undefined
 /** Histogram of the times between two ticks of the native timer, in nanoseconds. */
-let intervals: IntervalHistogram | undefined
+let intervals: ELDHistogram | undefined
 let isIdle = false
 /** When `measureBlockedTime` last ran, and the loop's total active time at that point. */
 let measuredAt = 0

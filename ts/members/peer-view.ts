@@ -1,4 +1,3 @@
-import { type Deferred, deferred } from '../common/promises.js'
 import {
   type AvoidingFeature,
   type BlockReport,
@@ -61,7 +60,7 @@ export class PeerView implements Responsiveness {
   #episode = 0
   #resumedAt = Number.NEGATIVE_INFINITY
   /** Pending from a resume until the peers have acknowledged it. */
-  #acknowledged: Deferred<boolean> | undefined
+  #acknowledged: PromiseWithResolvers<boolean> | undefined
   #resumeKnown: Promise<boolean> | undefined
 
   constructor(host: PeerViewHost) {
@@ -183,7 +182,7 @@ export class PeerView implements Responsiveness {
 
   #awaitAcknowledgements(): void {
     const host = this.#host
-    const acknowledged = deferred<boolean>()
+    const acknowledged = Promise.withResolvers<boolean>()
     const known: Promise<boolean> = acknowledged.promise.then(async (isAcknowledged) => {
       await host.readInput()
       // This member may have been blocked again meanwhile.

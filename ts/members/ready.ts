@@ -1,5 +1,5 @@
 import { HearsayError } from '../common/errors.js'
-import { type Deferred, deferred, untilAborted } from '../common/promises.js'
+import { untilAborted } from '../common/promises.js'
 import { after, clearInterval, setInterval } from '../common/timers.js'
 
 /**
@@ -52,7 +52,7 @@ export const SYNCED = { members: 0, ready: 'synced' } as const
 /** The pending calls of `waitFor` and `ready`, and the lock requests of a member that is still syncing. */
 export class Waiters {
   readonly #host: WaitHost
-  readonly #waiters = new Set<Deferred<void> & { readonly goal: Goal }>()
+  readonly #waiters = new Set<PromiseWithResolvers<void> & { readonly goal: Goal }>()
   #pollTimer: NodeJS.Timeout | undefined
   /**
    * Set when this member begins to leave: the cluster size and readiness at that time. Later waits are judged
@@ -71,7 +71,7 @@ export class Waiters {
   async until(goal: Goal): Promise<void> {
     if (this.reached(goal)) return
     if (this.#stateAtLeave !== undefined) throw this.#stateAtLeave.why
-    const waiter = { goal, ...deferred<void>() }
+    const waiter = { goal, ...Promise.withResolvers<void>() }
     const timer = after(goal.timeoutMs, () => {
       // The goal may have been reached since the last poll.
       if (this.reached(goal)) waiter.resolve()

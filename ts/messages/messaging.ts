@@ -1,6 +1,5 @@
 import { EventEmitter } from 'node:events'
 import { rejectOptions } from '../common/check.js'
-import { deferred } from '../common/promises.js'
 import type {
   AnswerOf,
   BareQueryOf,
@@ -230,7 +229,7 @@ function withMessaging(Base: new () => object): new (target: () => MessagingTarg
       if (!router.tracing.tracesCalls) return router.query(topic, payload, options, space)
       let answers: Answers | undefined
       const call = router.tracing.call(router.describe('query', topic, space), (context) => {
-        const finished = deferred<void>()
+        const finished = Promise.withResolvers<void>()
         // If `router.query` throws, nothing else handles this promise's rejection.
         finished.promise.catch(() => {})
         answers = router.query(topic, payload, options, space, context, finished)

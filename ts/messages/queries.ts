@@ -5,7 +5,6 @@ import { beginWait, endWait } from '../common/alive.js'
 import { object } from '../common/check.js'
 import { AbortError, attempt, callAddon } from '../common/errors.js'
 import { filterTags } from '../common/member.js'
-import type { Deferred } from '../common/promises.js'
 import { Stream } from '../common/stream.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
 import { TAGS_IN_FILTER_HINT } from '../members/filter.js'
@@ -69,7 +68,7 @@ export class Queries {
     bytes: Uint8Array,
     { timeoutMs = DEFAULT_TIMEOUT_MS, signal, filter }: CheckedQueryOptions,
     context: string | undefined,
-    finished: Deferred<void> | undefined,
+    finished: PromiseWithResolvers<void> | undefined,
   ): Answers {
     const native = this.#native()
     let id: number | undefined

@@ -23,8 +23,7 @@ export const QUERY_BUSY = 'too many requests run here\0'
 
 /** One member's answer to a query: a `value` or an `error`. */
 export type Answer<V = unknown> =
-  | { from: string; value: V; error?: undefined }
-  | { from: string; error: HearsayError; value?: undefined }
+  { from: string; value: V; error?: undefined } | { from: string; error: HearsayError; value?: undefined }
 
 /** Decodes a responder's answer. A decoding error has `mayHaveRun` set, because the responder has run. */
 function decodeAnswer({ codec, short }: Topic, from: string, bytes: Uint8Array): unknown {

@@ -3,7 +3,6 @@ import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { checkName } from '../common/check.js'
 import { callAddon, codeOf, copyWithCurrentStack, stoppedError, traced } from '../common/errors.js'
 import type { Outcome } from '../common/latencies.js'
-import type { Deferred } from '../common/promises.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import type { Telemetry } from '../common/telemetry.js'
 import { performance } from '../common/timers.js'
@@ -205,7 +204,7 @@ export class MessageRouter {
     options?: QueryOptions,
     space?: Space,
     context?: string,
-    finished?: Deferred<void>,
+    finished?: PromiseWithResolvers<void>,
   ): Answers {
     const checked = checkQueryOptions(options)
     const topic = resolveTopic(name, space, this.#host)

@@ -6,7 +6,6 @@ import { nextTurn } from '../common/timers.js'
 
 /** The properties that Node.js adds to a server's sockets. An upgraded connection has no `parser`. */
 interface ServerSocket extends Socket {
-  server?: unknown
   parser?: unknown
   /** The response in progress. */
   _httpMessage?: unknown
@@ -29,7 +28,7 @@ export function socketsOf(server: Server): Socket[] {
   // HTTP/2 keeps the server in a private property.
   const isOurs = (handle: unknown): handle is Socket =>
     handle instanceof Socket &&
-    ((handle as ServerSocket).server === server ||
+    (handle.server === server ||
       Object.getOwnPropertySymbols(handle).some(
         (key) => key.description === 'server' && Reflect.get(handle, key) === server,
       ))

@@ -1,5 +1,4 @@
-// Before Node.js 24, closing an HTTP/2 server leaves its sessions open, and the server does not list them.
-// A session that opened before the member started gets GOAWAY only with its next request, and the shutdown waits for it.
+// An HTTP/2 server does not list its sessions, and its `close` misses those whose TLS handshake finishes later.
 // A request that crosses the GOAWAY frame is refused with `REFUSED_STREAM`. It has not run, so a retry is safe.
 import type { Http2Session, Http2Stream } from 'node:http2'
 import type { Server, Socket } from 'node:net'

@@ -7,7 +7,7 @@ import { recordHandedSocket } from './connections.js'
 import { http2SessionsOf } from './http2-sessions.js'
 
 function onConnection(message: unknown): void {
-  const { socket } = message as { socket: Socket & { server?: Server | null } }
+  const { socket } = message as { socket: Socket }
   if (socket.server) http2SessionsOf(socket.server, socket)
 }
 

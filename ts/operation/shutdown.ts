@@ -126,7 +126,8 @@ function disableKeepAlive(server: ClosableServer): void {
   // A `request` listener would switch an HTTP/2 server that handles streams to the compatibility API.
   if (server instanceof NetServer && http2SessionsOf(server) && server.listenerCount('request') === 0) return
   // Prepend the listener, so that it runs before the application responds.
-  server.prependListener('request', (_request: IncomingMessage, response: ServerResponse) => {
+  const emitter: EventEmitter = server
+  emitter.prependListener('request', (_request: IncomingMessage, response: ServerResponse) => {
     response.shouldKeepAlive = false
   })
 }

@@ -57,7 +57,7 @@ function copyJson(value: object): object {
 }
 
 function freezeJson(value: unknown): unknown {
-  for (const left = [value]; left.length > 0; ) {
+  for (const left = [value]; left.length > 0;) {
     const next = left.pop()
     if (isObject(next)) for (const property of Object.values(Object.freeze(next))) left.push(property)
   }

@@ -584,7 +584,7 @@ export class State<S extends SchemaShape = NoSchema> {
     const full = this.#fullPrefix(prefix)
     // The cursor is kept as bytes, because keys that other programs write need not be UTF-8.
     let after: Buffer | undefined = start === undefined ? undefined : Buffer.from(this.#host.space + start)
-    for (let left = limit ?? Number.POSITIVE_INFINITY; left > 0; ) {
+    for (let left = limit ?? Number.POSITIVE_INFINITY; left > 0;) {
       const page = this.#callAddon((native) => native.scan(full, after, values, left))
       if (page.length === 0) return
       yield page

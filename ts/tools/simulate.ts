@@ -1,5 +1,5 @@
 import { callAddon, HearsayError, throwIfAborted } from '../common/errors.js'
-import { deferred, untilAborted } from '../common/promises.js'
+import { untilAborted } from '../common/promises.js'
 import { binding } from '../native.js'
 import type { ClusterOptions } from '../options/options.js'
 import { checkSimulation } from './simulation.js'
@@ -214,7 +214,7 @@ export async function simulate<K extends SimulationKind>(
 ): Promise<Simulation<K>> {
   const { start, settings, signal } = checkSimulation(options)
   throwIfAborted(signal)
-  const ended = deferred<string | null | undefined>()
+  const ended = Promise.withResolvers<string | null | undefined>()
   const native = callAddon(binding(), (addon) => addon.NativeSimulation.start(start, settings, ended.resolve))
   try {
     const figures = await untilAborted(ended.promise, signal)

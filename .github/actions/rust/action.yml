@@ -1,9 +1,6 @@
 name: Rust
 description: Installs the version of Rust that all workflows use, for this repository
 inputs:
-  version:
-    description: Another version; only the check of the oldest supported one needs it
-    default: 1.95.0
   components:
     description: Components beside the compiler and cargo, separated by commas
     default: ''
@@ -15,7 +12,7 @@ runs:
   steps:
     - shell: bash
       env:
-        VERSION: ${{ inputs.version }}
+        VERSION: 1.100.1
         COMPONENTS: ${{ inputs.components }}
         TARGET: ${{ inputs.target }}
       run: |

@@ -141,7 +141,7 @@ test.serial('every internal topic drops and counts a payload of an unknown shape
     for (const text of [...undecodable, ...(isOpaque ? [] : ['{"version":2,"metadata":2}', 'null'])]) {
       const before = counted(spaceOf(listened))
       await feed(listened, Buffer.from(text))
-      for (const end = Date.now() + 5_000; counted(spaceOf(listened)) === before && Date.now() < end; )
+      for (const end = Date.now() + 5_000; counted(spaceOf(listened)) === before && Date.now() < end;)
         await sleep(2)
       t.is(counted(spaceOf(listened)), before + 1, `${nameOf(listened)}: ${text}`)
     }

@@ -29,8 +29,8 @@ function errorsOf(listings: Listing[]): string[] {
     code.includes('module.exports') ? 'cjs' : `m${language}`
   const files = new Map(listings.map((listing, i) => [`${here}/${i}.${extension(listing)}`, listing]))
   const options: ts.CompilerOptions = {
-    target: ts.ScriptTarget.ES2023,
-    lib: ['lib.es2023.d.ts', 'lib.esnext.disposable.d.ts'],
+    target: ts.ScriptTarget.ES2025,
+    lib: ['lib.es2025.d.ts', 'lib.esnext.disposable.d.ts'],
     module: ts.ModuleKind.NodeNext,
     types: ['node'],
     typeRoots: [join(root, 'node_modules/@types')],

@@ -14,14 +14,7 @@ const { values, positionals } = parseArgs({
   options: { directory: { type: 'string' } },
   allowPositionals: true,
 })
-const names = choose(positionals.join() || undefined, [
-  'node@20.19',
-  'node@22.0',
-  'node@latest',
-  'bun',
-  'deno',
-  'pm2',
-])
+const names = choose(positionals.join() || undefined, ['node@26.0', 'node@latest', 'bun', 'deno', 'pm2'])
 const scratch = temporary('runtimes')
 // No update checks, no telemetry, and no files in the user's home directory.
 Object.assign(process.env, {

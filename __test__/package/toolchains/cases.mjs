@@ -121,7 +121,8 @@ function typescript(version, more = [], flags = []) {
   ]
   return {
     row: 'TypeScript 5.0 to 7',
-    packages: [`typescript@${version}`, '@types/node@20'],
+    // The types of Node.js 26 need TypeScript 5.6.
+    packages: [`typescript@${version}`, `@types/node@${Number.parseFloat(version) < 5.6 ? 20 : 26}`],
     files: { 'a.ts': TYPED, 'a.mts': TYPED, 'a.cts': TYPED },
     runs: resolutions.map(([module, resolution, ...files]) => ({
       line: [...line, ...flags, '--module', module, '--moduleResolution', resolution, ...files],
@@ -172,7 +173,7 @@ export const CASES = {
   },
   'ts-jest': {
     row: TEST_RUNNERS,
-    packages: ['jest@30.5.2', 'ts-jest@29', 'typescript@5.9.3', '@types/jest@30', '@types/node@20'],
+    packages: ['jest@30.5.2', 'ts-jest@29', 'typescript@5.9.3', '@types/jest@30', '@types/node@26'],
     files: {
       'a.test.ts':
         byImport + TEST.replace('let code', 'let code: unknown').replace('(error)', '(error: any)'),
@@ -195,7 +196,7 @@ export const CASES = {
   'typescript-5.5': typescript('5.5.4', [NODE10, PRESERVE]),
   'typescript-5.9': typescript('5.9.3', [NODE10, PRESERVE]),
   'typescript-6': typescript('6.0.3', [[...NODE10, '--ignoreDeprecations', '6.0'], PRESERVE], ALONE),
-  'typescript-7': typescript('7.0.2', [COMMONJS, PRESERVE], ALONE),
+  'typescript-7': typescript('7.1.2', [COMMONJS, PRESERVE], ALONE),
   tsx: {
     row: UNCONFIGURED,
     packages: ['tsx@4'],
@@ -351,14 +352,12 @@ export default async () => {
   nuxt: {
     row: NITRO_ROW,
     packages: ['nuxt@4.7.1'],
-    node: 24,
     files: { 'server/routes/live.mjs': NITRO_ROUTE },
     runs: [{ line: ['nuxt', 'build'], env: { NUXT_TELEMETRY_DISABLED: '1' } }, request(NITRO_SERVER)],
   },
   'nitro-3': {
     row: 'Nitro 3',
     packages: ['nitro@3.0.261103-rc', 'rolldown@1'],
-    node: 24,
     files: {
       // Without `serverDir`, Nitro 3 looks for no routes.
       'nitro.config.mjs': `export default { serverDir: './', ${settingsOf('Nitro 3')[0]} }\n`,

@@ -7,7 +7,6 @@ import { delimiter, dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { setup } from '../../../scripts/build/setup.mjs'
 import { installPackages, ROOT, run, tally, temporary, tools } from '../../../scripts/build/tools.mjs'
-import { nodeFor } from '../../system/deployed/project.mjs'
 import { install } from '../packed.mjs'
 import { CASES } from './cases.mjs'
 
@@ -58,13 +57,14 @@ const renamed = (text, name) =>
     .replace('{ hearsay:', `{ '${name}':`)
 
 /** Runs the commands of a case. Throws if one fails or says something else. */
-async function attempt(project, { files, runs, node }, importedAs) {
+async function attempt(project, { files, runs }, importedAs) {
   for (const [name, text] of Object.entries(files)) {
     mkdirSync(dirname(join(project, name)), { recursive: true })
     writeFileSync(join(project, name), renamed(text, importedAs))
   }
-  const execPath = await nodeFor(CACHE, node)
-  const PATH = [join(project, 'node_modules', '.bin'), dirname(execPath), process.env.PATH].join(delimiter)
+  const PATH = [join(project, 'node_modules', '.bin'), dirname(process.execPath), process.env.PATH].join(
+    delimiter,
+  )
   for (const { line, says, env } of runs) {
     const { code, output } = await run(forPlatform(line.map((word) => renamed(word, importedAs))), {
       cwd: project,

@@ -30,8 +30,8 @@ export const eventually = (what, probe, expected = true) =>
   )
 
 /**
- * A scenario has `checks` (its summary), `files`, and `run(fleet)`. Optional: `packages` to install with `installFlags`, `node` (the
- * oldest major version), `build` (arguments of node), `database` (its operations, or a function of the project's directory that returns them),
+ * A scenario has `checks` (its summary), `files`, and `run(fleet)`. Optional: `packages` to install with `installFlags`,
+ * `build` (arguments of node), `database` (its operations, or a function of the project's directory that returns them),
  * `launch(directory, name)` for another command than `server.mjs`, `status(server)` for a server without
  * agent.mjs, and `exitCode` after SIGTERM (one, or a list).
  */
@@ -204,7 +204,7 @@ export class Fleet {
     }
     const isDevelopment = development !== undefined
     const stdio = ['ignore', 'pipe', 'pipe', ...(isDevelopment ? [] : ['ipc'])]
-    const server = new MemberProcess(name, [this.scenario.execPath, ...line], env, {
+    const server = new MemberProcess(name, [process.execPath, ...line], env, {
       cwd,
       stdio,
       detached: isDevelopment,

@@ -7,7 +7,7 @@ import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { choose, tally, temporary } from '../../../scripts/build/tools.mjs'
 import { Fleet } from './fleet.mjs'
-import { createProject, linkDevDependencies, nodeFor, OBSTACLE, packInto, versionsIn } from './project.mjs'
+import { createProject, linkDevDependencies, OBSTACLE, packInto, versionsIn } from './project.mjs'
 
 const { values, positionals } = parseArgs({
   options: { package: { type: 'string' }, directory: { type: 'string' }, hosts: { type: 'string' } },
@@ -37,7 +37,6 @@ for (const name of names) {
     const scenario = {
       ...given,
       packages: given.packages?.map(withVersion),
-      execPath: await nodeFor(root, given.node),
     }
     const directory = join(root, name)
     await createProject(directory, tarball, scenario)

@@ -101,20 +101,9 @@ export async function installNode(directory, version) {
   return join(directory, 'node_modules', name, os === 'win' ? 'bin/node.exe' : 'bin/node')
 }
 
-/**
- * The path of a Node.js of at least this major version, which is installed below `root` if the running one is older.
- *
- * @param {string} root
- * @param {number} [major]
- */
-export async function nodeFor(root, major = 0) {
-  if (Number.parseInt(process.versions.node, 10) >= major) return process.execPath
-  return installNode(join(root, `.node-${major}`), major)
-}
-
 export async function createProject(directory, tarball, scenario) {
   // Peers come from the linked packages: a second copy of yjs or graphql would break their hosts.
-  const { packages = [], installFlags = ['--legacy-peer-deps'], files, build, execPath } = scenario
+  const { packages = [], installFlags = ['--legacy-peer-deps'], files, build } = scenario
   if (packages.length > 0) await installOnce(directory, packages, [...installFlags, '--prefer-offline'])
   const library = join(directory, 'node_modules/hearsay')
   rmSync(library, { recursive: true, force: true })
@@ -133,7 +122,10 @@ export async function createProject(directory, tarball, scenario) {
   const server = { HEARSAY_KEYS: randomBytes(32).toString('base64'), HEARSAY_BIND: '127.0.0.1:0' }
   for (const secrets of [{ HEARSAY_KEYS: undefined }, server]) {
     const starts = countStarts(directory, `${basename(directory)}-build`)
-    await must([execPath, ...build], { cwd: directory, env: { ...NO_TELEMETRY, ...secrets, ...starts.env } })
+    await must([process.execPath, ...build], {
+      cwd: directory,
+      env: { ...NO_TELEMETRY, ...secrets, ...starts.env },
+    })
     assert.equal(starts.count(), 0, 'the build started members')
   }
 }

@@ -145,7 +145,7 @@ for (let seed = first; seed < first + count; seed++) {
     const fleet = new Fleet(t)
     await fleet.begin([{}, {}, {}, {}, {}])
     await fleet.untilDivided('at the start')
-    for (const due = Object.entries(FAULTS); due.length > 0; ) {
+    for (const due = Object.entries(FAULTS); due.length > 0;) {
       const [name, fault] = due.splice(random.pick(due.length), 1)[0] as [string, Fault]
       const coordinator = await untilAllVote(fleet)
       const victim = random.choose([coordinator, coordinator, ...fleet.others()])

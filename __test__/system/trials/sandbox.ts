@@ -107,7 +107,7 @@ export async function install(
 
 /** Runs a script with `argument` as JSON. Returns its exit code, or the signal that killed it. */
 export async function runInSandbox(script: string, argument: object): Promise<number | string> {
-  const loader = ['--disable-warning=DEP0205', '--import=@oxc-node/core/register']
+  const loader = ['--import=@oxc-node/core/register']
   const line = [...UNSHARE, process.execPath, ...loader, script, JSON.stringify(argument)]
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...line], {
     cwd: ROOT,

@@ -2,7 +2,7 @@
 
 import { deepStrictEqual } from 'node:assert'
 import { context, trace } from '@opentelemetry/api'
-import { NodeTracerProvider } from '@opentelemetry/sdk-trace-node'
+import { startTracingSdk } from '../../support/tracing-sdk.mjs'
 import { until } from '../../support/until.mjs'
 
 const MESSAGES = 200
@@ -82,7 +82,7 @@ async function checkErrors(from, members, payload) {
 /** Runs the checks with both codecs. `older` and `newer` are the main entries of the two versions. */
 export async function checkTracing(older, newer) {
   const { instrument } = await import('../../../dist/integrations/opentelemetry.js')
-  new NodeTracerProvider().register()
+  startTracingSdk()
   for (const codec of ['json', 'bytes']) {
     const members = []
     const troubles = []

@@ -23,7 +23,7 @@ function reader(take) {
     isLength = length
   }
   return (buffer, length) => {
-    for (let at = 0; at < length; ) {
+    for (let at = 0; at < length;) {
       if (part === undefined) {
         if (length - at < 4) {
           begin(4, true)

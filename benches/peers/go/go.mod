@@ -1,6 +1,6 @@
 module hearsay/benches/peers/go
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/hashicorp/memberlist v0.7.0

@@ -126,8 +126,7 @@ impl StartOptions {
             other => return Err(JsError::new("ERR_HEARSAY_OPTION", format!("no profile is named {other}"))),
         };
         config.label = self.cluster;
-        for setting in self.settings.chunks_exact(2) {
-            let [name, value] = setting else { continue };
+        for [name, value] in self.settings.as_chunks().0 {
             config.set(name, value).map_err(|error| js_error(CallError::Config(error)))?;
         }
         if self.extends_leases.unwrap_or(false) {

@@ -163,8 +163,8 @@ impl Form<'_, Option<u64>> for Known {
         (next.is_some(), next.unwrap_or(0)).put(out);
     }
     fn read(r: &mut Reader<'_>) -> Decode<Option<u64>> {
-        let (known, next) = Field::read(r)?;
-        Ok(Some(next).filter(|_| known))
+        let (known, next): (bool, _) = Field::read(r)?;
+        Ok(known.then_some(next))
     }
 }
 

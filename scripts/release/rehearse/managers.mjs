@@ -6,8 +6,7 @@ import { run, tools } from '../../build/tools.mjs'
 
 /** What the rehearsal fetches from npm, once. */
 export const FETCHED = {
-  // Later ones need Node.js 22.
-  verdaccio: '6.8.0',
+  verdaccio: '6.10.4',
   pnpm: '10',
   yarn: '1',
   '@yarnpkg/cli-dist': '4',

@@ -16,7 +16,6 @@ const JOBS = [
   ['release', 'check'],
   ['release', 'sbom'],
   ['ci', 'lint'],
-  ['ci', 'minimum-rust'],
   ['ci', 'cargo'],
   ['ci', 'ava'],
   ['ci', 'quick'],

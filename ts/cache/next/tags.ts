@@ -3,7 +3,6 @@ import { spreadToAll } from '../../any-cluster.js'
 import type { Cluster } from '../../cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { messageOf } from '../../common/errors.js'
-import { deferred } from '../../common/promises.js'
 import { after, epochMs, sleep } from '../../common/timers.js'
 import { limitReporterOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
@@ -112,7 +111,7 @@ export class SharedTags {
   #hasDroppedTags = false
 
   constructor() {
-    const { promise, resolve } = deferred<void>()
+    const { promise, resolve } = Promise.withResolvers<void>()
     this.#initialTagsRead = promise
     this.settle = resolve
   }

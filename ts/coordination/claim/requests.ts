@@ -1,5 +1,4 @@
 import { classifyFailure, type PeerFailure } from '../../common/peer-failure.js'
-import { deferred } from '../../common/promises.js'
 import type { Shape } from '../../common/shapes.js'
 import type { Inbound } from '../../messages/inbound.js'
 import type { PeerRoutes, RequestOptions } from '../peer-routes/index.js'
@@ -33,7 +32,7 @@ export class ClaimRequests {
    */
   async send<T>(member: string, request: unknown, shape: Shape<T>, options: RequestOptions): Promise<T> {
     const relay = this.#routes.chooseRelay(member)
-    const { promise, reject } = deferred<never>()
+    const { promise, reject } = Promise.withResolvers<never>()
     const entry = { member, relay, reject }
     this.#inFlight.add(entry)
     try {

@@ -1,6 +1,5 @@
 import { codeOf } from '../../common/errors.js'
 import { classifyFailure } from '../../common/peer-failure.js'
-import { deferred } from '../../common/promises.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything, isCount, isString, recordOf, tupleOf } from '../../common/shapes.js'
 import { after } from '../../common/timers.js'
@@ -99,7 +98,7 @@ export class PeerRoutes {
    */
   async probe(member: string): Promise<boolean> {
     const current = this.#relays.get(member)
-    const result = deferred<boolean>()
+    const result = Promise.withResolvers<boolean>()
     let isSettled = false
     const settle = (isReachable: boolean): void => {
       isSettled = true

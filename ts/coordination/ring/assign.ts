@@ -139,7 +139,7 @@ function placeOneByOne(
     let found = start
     while (quotas.isFull(owners[found] as number)) found = after(found)
     // Path compression: later keys jump over the points that this key has visited.
-    for (let point = start; point !== found; ) {
+    for (let point = start; point !== found;) {
       const next = after(point)
       skips[point] = (found - point - 1 + owners.length) % owners.length
       point = next

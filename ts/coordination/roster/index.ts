@@ -3,6 +3,7 @@
 //
 // Each member reports its finished copy in an ephemeral key of its own. A change thus takes two atomic updates,
 // whatever the number of members.
+
 import { EventEmitter } from 'node:events'
 import {
   argument,

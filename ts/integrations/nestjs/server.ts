@@ -2,7 +2,6 @@ import { randomInt } from 'node:crypto'
 import { BaseRpcContext, type CustomTransportStrategy, Server, type WritePacket } from '@nestjs/microservices'
 import type { AnyCluster, ClusterSource } from '../../any-cluster.js'
 import { knownOptions } from '../../common/check.js'
-import { deferred } from '../../common/promises.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import { checkVersion } from '../../common/supported.js'
 import { after, sleep, type Timer } from '../../common/timers.js'
@@ -93,7 +92,7 @@ class Outbox {
   async take(timeoutMs: number): Promise<WritePacket | undefined> {
     if (this.#packets.length === 0) {
       // An aborted `sleep` would create two errors with stack traces for each message.
-      const { promise, resolve } = deferred<void>()
+      const { promise, resolve } = Promise.withResolvers<void>()
       const timer = after(timeoutMs, resolve).unref()
       this.#wake = resolve
       await promise

@@ -6,7 +6,7 @@ import { BoundedMap } from '../../common/bounded.js'
 import { attempt, HearsayError, stoppedError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
-import { deferred, within } from '../../common/promises.js'
+import { within } from '../../common/promises.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import { BULK_TRIPS } from '../../common/round-trips.js'
 import {
@@ -562,7 +562,7 @@ export class EventLog {
   ): Promise<string | undefined> {
     let taker: string | undefined
     let slowServer: string | undefined
-    const accepted = deferred<void>()
+    const accepted = Promise.withResolvers<void>()
     const offers: Promise<void>[] = []
     for (const server of servers) {
       const offer = this.#offerEvents(server, events, deadline).then(

@@ -1,5 +1,4 @@
 import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
-import { type Deferred, deferred } from '../../common/promises.js'
 import { isString, listOf } from '../../common/shapes.js'
 import { performance, setImmediate } from '../../common/timers.js'
 import type { Inbound } from '../../messages/inbound.js'
@@ -62,7 +61,7 @@ interface AdoptionHub {
 export class Adoptions {
   readonly #hub: AdoptionHub
   /** The namespaces that have closed in this turn of the event loop. */
-  #batch: { names: Set<string>; done: Deferred<void> } | undefined
+  #batch: { names: Set<string>; done: PromiseWithResolvers<void> } | undefined
 
   constructor(hub: AdoptionHub) {
     this.#hub = hub
@@ -84,7 +83,7 @@ export class Adoptions {
    */
   offer(name: string, candidates: () => string[], timeoutMs: number): Promise<void> {
     if (this.#batch === undefined) {
-      const batch = { names: new Set<string>(), done: deferred<void>() }
+      const batch = { names: new Set<string>(), done: Promise.withResolvers<void>() }
       const members = candidates()
       this.#batch = batch
       setImmediate(() => {

@@ -2,7 +2,6 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { attempt } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import { classifyFailure, isAbsent, isUnanswered } from '../../common/peer-failure.js'
-import { type Deferred, deferred } from '../../common/promises.js'
 import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
 import { connectionless } from '../../messages/connectionless.js'
 import type { Inbound } from '../../messages/inbound.js'
@@ -33,7 +32,7 @@ export interface Discovery {
 /** Adapters that wait to be announced to one member. */
 interface Batch {
   adapters: Set<HubAdapter>
-  answered: Deferred<void>
+  answered: PromiseWithResolvers<void>
 }
 
 /** What the announcer needs of the hub. */
@@ -101,7 +100,7 @@ export class Announcer {
       const adapters: HubAdapter[] = []
       // After the member has stopped, the server continues alone.
       const awaited = new Set(attempt(() => this.#cluster.members())?.map(({ name }) => name))
-      const started = deferred<void>()
+      const started = Promise.withResolvers<void>()
       const start = (): void => started.resolve()
       const timer = after(DISCOVERY_INTERVAL_MS, start).unref()
       const answered = started.promise.then(() => {
@@ -122,7 +121,7 @@ export class Announcer {
   async awaitDiscovery({ startedAt, awaited, answered, start }: Discovery, timeoutMs: number): Promise<void> {
     start()
     if (awaited.size === 0) return
-    const givenUp = deferred<void>()
+    const givenUp = Promise.withResolvers<void>()
     const timer = setInterval(() => {
       const isLate = performance.now() - startedAt >= timeoutMs
       if (isLate || [...awaited].every((name) => this.#hub.members.isKnownSilent(name))) givenUp.resolve()
@@ -143,7 +142,7 @@ export class Announcer {
     const isSending = this.#pendingAnnouncements.has(member)
     const next = getOrMake(this.#pendingAnnouncements, member, () => ({
       adapters: new Set<HubAdapter>(),
-      answered: deferred<void>(),
+      answered: Promise.withResolvers<void>(),
     }))
     for (const adapter of adapters) next.adapters.add(adapter)
     const { promise } = next.answered
@@ -156,7 +155,7 @@ export class Announcer {
     do {
       const [adapters, answered] = [[...next.adapters], next.answered]
       next.adapters.clear()
-      next.answered = deferred()
+      next.answered = Promise.withResolvers()
       await this.#sendAnnouncements(member, adapters)
       answered.resolve()
     } while (next.adapters.size > 0)
@@ -174,7 +173,7 @@ export class Announcer {
       this.#addServers([...announcements, ...this.#localAnnouncements(announcements)], member)
       return
     }
-    for (let sent = 0; sent < adapters.length && this.#open.size > 0; ) {
+    for (let sent = 0; sent < adapters.length && this.#open.size > 0;) {
       try {
         const batch = this.#announcementsOf(adapters.slice(sent, sent + SERVERS_PER_MESSAGE))
         await this.#exchangeAnnouncements(member, batch)

@@ -148,7 +148,7 @@ export async function backup({ cluster, state, response }: RouteCall): Promise<v
     response.writeHead(200, { ...COMMON_HEADERS, ...headers })
     await writeWithBackpressure(response, line(header))
     let keys = 0
-    for (let isLast = false; !isLast && !response.destroyed; ) {
+    for (let isLast = false; !isLast && !response.destroyed;) {
       const page = callAddon(host.native(), (native) => native.readSnapshot(id))
       if (page === null) {
         const message = 'too much of the state changed during the backup: retry with a faster destination'

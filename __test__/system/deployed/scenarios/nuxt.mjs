@@ -10,7 +10,6 @@ export default {
   ...base,
   checks:
     'a build with a prerendered page starts no member, and a server is one member, also after hot reloads',
-  node: 24,
   packages: ['nuxt@4.7.1'],
   // Nuxt needs its peer dependencies.
   installFlags: [],

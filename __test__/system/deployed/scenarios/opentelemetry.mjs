@@ -4,10 +4,14 @@ import { listing } from '../listing.mjs'
 export default {
   checks: "a responder on another server runs in its caller's trace",
   files: {
-    'server.mjs': `import { trace } from '@opentelemetry/api'
-import { NodeTracerProvider } from '@opentelemetry/sdk-trace-node'
+    'server.mjs': `import { context, propagation, trace } from '@opentelemetry/api'
+import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
+import { W3CTraceContextPropagator } from '@opentelemetry/core'
+import { TracerProvider } from '@opentelemetry/sdk-trace'
 import { serve } from './agent.mjs'
-new NodeTracerProvider().register()
+trace.setGlobalTracerProvider(new TracerProvider())
+context.setGlobalContextManager(new AsyncLocalStorageContextManager())
+propagation.setGlobalPropagator(new W3CTraceContextPropagator())
 const seeds = process.env.HEARSAY_SEEDS?.split(',')
 ${listing('production/tracing.md', 'instrument(cluster)')}
 const traceId = () => trace.getActiveSpan()?.spanContext().traceId

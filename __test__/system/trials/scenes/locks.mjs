@@ -123,7 +123,7 @@ export const meet = (draw, figures) =>
       for (const one of members) seeds.push(await one.call('start', { name: one.name, seeds }))
       for (const key of keys) await ask(members, 'lead', key)
       const led = new Set()
-      for (const until = performance.now() + MERGE_MS; led.size < keys.length; ) {
+      for (const until = performance.now() + MERGE_MS; led.size < keys.length;) {
         if (performance.now() > until) throw new Error(`a new cluster has no leaders after ${MERGE_MS} ms`)
         const writes = await watch(members, 100)
         before.push(...writes)

@@ -32,8 +32,7 @@ impl Discarding {
 
     fn record_allocation(&self, bytes: usize) {
         if DISCARDABLE_BLOCK_BYTES.contains(&bytes) {
-            let _ =
-                self.spare_bytes.fetch_update(Relaxed, Relaxed, |spare| Some(spare.saturating_sub(bytes)));
+            let _ = self.spare_bytes.try_update(Relaxed, Relaxed, |spare| Some(spare.saturating_sub(bytes)));
         }
     }
 
@@ -41,7 +40,7 @@ impl Discarding {
     fn record_free(&self, bytes: usize) -> bool {
         let added = |spare| Some(spare + bytes).filter(|spare| *spare <= SPARE_BYTES_MAX);
         DISCARDABLE_BLOCK_BYTES.contains(&bytes)
-            && self.spare_bytes.fetch_update(Relaxed, Relaxed, added).is_err()
+            && self.spare_bytes.try_update(Relaxed, Relaxed, added).is_err()
     }
 }
 

@@ -29,7 +29,7 @@ fn created(file: &Path) -> Option<Duration> {
 
     let found = statx(CWD, file, AtFlags::empty(), StatxFlags::BTIME).ok()?;
     let is_known = StatxFlags::from_bits_retain(found.stx_mask).contains(StatxFlags::BTIME);
-    Some(Duration::new(found.stx_btime.tv_sec.try_into().ok()?, found.stx_btime.tv_nsec)).filter(|_| is_known)
+    is_known.then_some(Duration::new(found.stx_btime.tv_sec.try_into().ok()?, found.stx_btime.tv_nsec))
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -426,7 +426,7 @@ mod tests {
             let hex: String = body.iter().map(|byte| format!("{byte:02x}")).collect();
             assert_eq!(hex, bytes, "{write:?}");
             let is_removal = write.is_removal();
-            assert_eq!(Row::take(&mut &*body).unwrap().parse(), Some(write).filter(|_| !is_removal));
+            assert_eq!(Row::take(&mut &*body).unwrap().parse(), (!is_removal).then_some(write));
         }
     }
 

@@ -9,7 +9,6 @@
 import type { AnyCluster } from '../../../any-cluster.js'
 import type { Member } from '../../../common/member.js'
 import { classifyFailure, isAbsent } from '../../../common/peer-failure.js'
-import { deferred } from '../../../common/promises.js'
 import { maySkip, type Responsiveness } from '../../../common/responsiveness.js'
 import { after, afterPendingReads, setImmediate } from '../../../common/timers.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../../internals.js'
@@ -92,7 +91,7 @@ export class ChangeNotifier {
     const hasHeadStart = !hasFewPeers || this.#overtakenCount === 0
     const lanMs = hasFewPeers ? HEAD_START_MS.fewPeers : HEAD_START_MS.manyPeers
     const headStartMs = Math.min(waitMs, roundTrips.delayMs(lanMs))
-    const confirmed = deferred<Outcome>()
+    const confirmed = Promise.withResolvers<Outcome>()
     let polling: AbortController | undefined
     let isCancelled = false
     const start = async (): Promise<void> => {
@@ -128,7 +127,7 @@ export class ChangeNotifier {
       timeoutMs ?? roundTripsOf(this.#cluster).timeoutMs(ACK_TIMEOUT_MS, { member: name, trips: 3 })
     if (maySkip(report, timeoutMs) || this.#view.isOverdue('sessions', name))
       return this.#sendInBackground(name, change, waitMs)
-    const outcome = deferred<Outcome>()
+    const outcome = Promise.withResolvers<Outcome>()
     const wait = { name, timeoutMs, skip: () => outcome.resolve('skipped') }
     this.#waits.add(wait)
     try {

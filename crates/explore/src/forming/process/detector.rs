@@ -135,7 +135,7 @@ impl Process {
 
     pub fn resume(&mut self, pause: Duration) {
         let now = self.now.mono;
-        self.resumed_at = Some(now).filter(|_| pause >= Duration::from_secs(1)).or(self.resumed_at);
+        self.resumed_at = (pause >= Duration::from_secs(1)).then_some(now).or(self.resumed_at);
         self.with_forming(|forming, cx| forming.detect_absence(cx, pause, Duration::ZERO));
         self.live_peers().into_iter().for_each(|id| self.detector.watch(id, now));
     }

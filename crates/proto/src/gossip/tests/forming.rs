@@ -476,8 +476,8 @@ fn cluster_with_storage() -> World {
 #[test]
 fn a_lone_process_on_loopback_waits_for_no_lease_after_a_restart_unless_a_peer_may_hold_one() {
     let mut world = hosts(2, true);
-    for host in 0..2 {
-        world.hosts[host].address = SocketAddr::from(([127, 0, 0, 1], 7946 + host as u16));
+    for (host, port) in world.hosts.iter_mut().zip(7946..) {
+        host.address = SocketAddr::from(([127, 0, 0, 1], port));
     }
     let restarts_quickly = |world: &mut World| {
         world.run(secs(1));

@@ -13,7 +13,7 @@ const ROWS_PER_STEP: usize = 2_048;
 /// Maximum prefixes that a scan counts. When it has more, it forgets the smaller half.
 const PREFIXES_MAX: usize = 4_096;
 /// A key prefix ends with one of these bytes.
-const SEPARATORS: [u8; 2] = [b'/', b':'];
+const SEPARATORS: [u8; 2] = *b"/:";
 
 /// A key or key prefix, split from its namespace.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

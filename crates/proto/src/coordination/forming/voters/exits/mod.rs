@@ -312,7 +312,7 @@ impl ExitDetector {
             name: profile.name.clone(),
             generation: profile.generation,
             address,
-            incarnation: Some(incarnation).filter(|_| !has_left),
+            incarnation: (!has_left).then_some(incarnation),
             is_live: liveness.is_live(),
             is_forwarded: profile.is_forwarded(),
             has_witness: known == Some(incarnation) && before.is_some_and(|instance| instance.has_witness),
