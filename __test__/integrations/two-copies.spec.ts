@@ -25,6 +25,7 @@ import { leaveNow } from '../../ts/operation/leave-now.js'
 import { presence } from '../../ts/presence/index.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, startSteadyMember } from '../support/steady.js'
+import { startTracingSdk } from '../support/tracing-sdk.mjs'
 import { until } from '../support/until.js'
 
 const load = (entry: string) => createRequire(import.meta.url)(`../../dist/${entry}.cjs`)
@@ -106,16 +107,11 @@ test('another copy instruments a member, whose callbacks then leave the trace', 
   t.throws(() => instrument(cluster), { message: /already instrumented/ })
   stop()
 
+  startTracingSdk()
   const key = createContextKey('request')
-  const entered: unknown[] = []
-  const { with: original } = context
-  context.with = ((active, act) => {
-    entered.push(active.getValue(key))
-    return (act as () => unknown)()
-  }) as typeof original
-  outsideTrace(() => {})
-  context.with = original
-  t.deepEqual(entered, [undefined])
+  const read = () => context.active().getValue(key)
+  const seen = context.with(context.active().setValue(key, 'traced'), () => [read(), outsideTrace(read)])
+  t.deepEqual(seen, ['traced', undefined])
 })
 
 test('instanceof recognizes the errors of another copy, and still distinguishes classes', async (t) => {

@@ -49,7 +49,7 @@ export const tools = {
   napi: [process.execPath, join(ROOT, 'node_modules/@napi-rs/cli/dist/cli.js')],
   tsc: [process.execPath, join(ROOT, 'node_modules/typescript/bin/tsc')],
   typecheck: [process.execPath, join(ROOT, 'node_modules/typescript7/bin/tsc')],
-  ava: [process.execPath, join(ROOT, 'node_modules/ava/entrypoints/cli.mjs')],
+  ava: [process.execPath, join(ROOT, 'node_modules/ava/entrypoints/cli.js')],
   biome: [process.execPath, join(ROOT, 'node_modules/@biomejs/biome/bin/biome')],
   ts: [process.execPath, '--import=@oxc-node/core/register'],
   cargo: ['cargo'],

@@ -5,7 +5,7 @@ const { fileURLToPath } = require('node:url')
 const { childCpuSeconds } = require('./cpu-time.cjs')
 const { blocksItself, randomRunMs, randomStallMs } = require('./stall-times.cjs')
 
-const { meta } = /** @type {import('ava').TestFn} */ (/** @type {unknown} */ (require('ava')))
+const { meta } = require('ava').default
 
 const { HEARSAY_TEST_RECORDS: records } = process.env
 if (records !== undefined) {
