@@ -190,6 +190,27 @@ for (const [how, later] of Object.entries({
   })
 }
 
+test.serial('the topics of one SUBSCRIBE are stored in one write', async (t) => {
+  const [a] = await brokers(t)
+  const client = await a.login('many')
+  const writes = countCalls(Object.getPrototypeOf(a.cluster.state), 'set')
+  const topics = Array.from({ length: 1_000 }, (_, i) => `topic/${i}`)
+  await client.subscribeAsync(topics, { qos: 1 })
+  t.is(writes(), 1)
+  t.is((await a.persistence.subscriptionsByClient({ id: 'many' })).length, topics.length)
+})
+
+test('subscriptions that wait for their write keep their order with other calls for the session', async (t) => {
+  const [{ persistence }] = await brokers(t)
+  const client = { id: 'hasty' }
+  const add = (topic: string) => persistence.addSubscriptions(client, [{ topic, qos: 1 }])
+  const topics = async () => (await persistence.subscriptionsByClient(client)).map(({ topic }) => topic)
+  await Promise.all([add('a'), persistence.cleanSubscriptions(client), add('b')])
+  await Promise.all([add('c'), persistence.removeSubscriptions(client, ['c'])])
+  const [, seen] = await Promise.all([add('d'), topics()])
+  t.deepEqual(seen, ['b', 'd'])
+})
+
 test('a client receives no messages on a denied topic, or on a $ topic through a wildcard', async (t) => {
   const [a, b] = await brokers(t)
   for (const { aedes } of [a, b])

@@ -48,7 +48,7 @@ const UNCHECKED = {
   '@nestjs/cache-manager': { entry: 'cache', versions: ['12.0.5', '13.0.0'] },
   unstorage: { entry: 'unstorage', versions: ['1.17.6', '2.0.0'] },
   nitropack: { entry: 'unstorage', versions: ['2.14.0', '3.0.0'] },
-  aedes: { entry: 'mqemitter', versions: ['1.2.0', '3.0.0'] },
+  aedes: { entry: 'mqemitter', versions: ['1.2.0', '2.0.0'] },
   mercurius: { entry: 'mqemitter', versions: ['16.14.2', '17.0.0'] },
   'graphql-yoga': { entry: 'pubsub', versions: ['5.24.6', '7.0.0'] },
   '@trpc/server': { entry: 'pubsub', versions: ['11.25.2', '12.0.0'] },

@@ -1,8 +1,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import { spreadToAll } from '../../any-cluster.js'
 import { attempt, HearsayError } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
 import { isNumber, isString, listOf, optional, recordOf } from '../../common/shapes.js'
-import { clearInterval, epochMs, setInterval } from '../../common/timers.js'
+import { clearInterval, epochMs, nextTurn, setInterval } from '../../common/timers.js'
 import { type Client, hash, type Subscription } from './packets.js'
 import type { PacketStore } from './store.js'
 import { SubscribeCalls } from './subscribe-calls.js'
@@ -33,6 +34,11 @@ const isSession = recordOf<Session>({
   at: optional(isNumber),
 })
 
+/** The subscriptions that one client has added in this turn of the event loop. */
+interface PendingAdditions extends PromiseWithResolvers<void> {
+  readonly lists: Subscription[][]
+}
+
 /** The limits of sessions, as in the options of the persistence. */
 export interface SessionLimits {
   sessionMs: number
@@ -49,6 +55,8 @@ export class Sessions {
   /** The subscriptions with QoS 1 or 2, by client ID. */
   readonly #subscriptions = new TopicTree<Subscription>()
   readonly #subscribeCalls = new SubscribeCalls((id, added) => this.#storeSubscriptions(id, added))
+  /** By client ID. */
+  readonly #pending = new Map<string, PendingAdditions>()
   #renewTimer: NodeJS.Timeout | undefined
 
   /** `onRemoved` is called when a session was deleted or has expired. */
@@ -92,6 +100,7 @@ export class Sessions {
 
   /** Renews a client's session, and returns its subscriptions. */
   resume(id: string): Subscription[] {
+    this.#writePending(id)
     const key = SESSION_PREFIX + hash(id)
     this.#renew(key)
     return this.#store.inbound.get(key, isSession)?.subscriptions ?? []
@@ -121,12 +130,28 @@ export class Sessions {
     return this.#sessions.get(SESSION_PREFIX + clientHash)?.client
   }
 
+  /**
+   * Writes the additions of one turn together. Since 1.3, aedes passes each topic of a SUBSCRIBE separately, and
+   * every write replicates the whole session.
+   */
   #storeSubscriptions(id: string, added: Subscription[]): Promise<void> {
-    return this.#update(id, (old) => {
-      const all = new Map(old.map((one) => [one.topic, one]))
-      for (const one of added) all.set(one.topic, one)
-      return [...all.values()]
+    const pending = getOrMake(this.#pending, id, () => {
+      void nextTurn().then(() => this.#writePending(id))
+      return { ...Promise.withResolvers<void>(), lists: [] }
     })
+    pending.lists.push(added)
+    return pending.promise
+  }
+
+  /** Other calls for a session run this first, so that they do not overtake an addition. */
+  #writePending(id: string): void {
+    const pending = this.#pending.get(id)
+    if (pending === undefined) return
+    this.#pending.delete(id)
+    const merge = (old: Subscription[]): Subscription[] => [
+      ...new Map([old, ...pending.lists].flat().map((one) => [one.topic, one])).values(),
+    ]
+    pending.resolve(this.#update(id, merge))
   }
 
   /**
@@ -134,6 +159,7 @@ export class Sessions {
    * to any of them.
    */
   async #update(client: string, change: (old: Subscription[]) => Subscription[]): Promise<void> {
+    this.#writePending(client)
     const key = SESSION_PREFIX + hash(client)
     const old = this.#store.inbound.get(key, isSession)?.subscriptions ?? []
     const subscriptions = change(old)

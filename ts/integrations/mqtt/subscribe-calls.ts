@@ -16,7 +16,7 @@ interface SubscriptionWrite {
 
 /**
  * Merges duplicate `addSubscriptions` calls into one write. For a SUBSCRIBE packet with several topics, aedes
- * makes one call per topic, and passes the packet's whole list each time.
+ * 1.2 makes one call per topic, and passes the packet's whole list each time.
  */
 export class SubscribeCalls {
   readonly #store: (id: string, list: Subscription[]) => Promise<void>
