@@ -146,7 +146,7 @@ test('the summary has the name and reason of each failure, and the log has the o
   t.regex(stdout, /› waits\n +uncaught exception: from a timer/)
   t.regex(stdout, /› hangs\n +the process exited with (SIGKILL|1)/)
   t.regex(stdout, /unloadable.spec.ts\n +uncaught exception: while loading/)
-  t.regex(stdout, /› before hook(\n .*)+no fixture/)
+  t.regex(stdout, /› before function(\n .*)+no fixture/)
   t.regex(stdout, /› needs it\n +did not run/)
   t.regex(stdout, /\n2 passed, 7 failed, 1 skipped\n$/)
   t.regex(stderr, /^\[\d+:\d\d\] FAIL ava +2 passed/m)

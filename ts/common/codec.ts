@@ -149,7 +149,8 @@ function findBigint(value: unknown, error: unknown): ReturnType<typeof findJsonL
 }
 
 function codecError(what: string, verb: 'encoded' | 'decoded', cause: unknown): HearsayError {
-  return new HearsayError('ERR_HEARSAY_CODEC', `${what} cannot be ${verb}: ${messageOf(cause)}`, { cause })
+  const reason = /call stack/.test(messageOf(cause)) ? 'it is nested too deeply' : messageOf(cause)
+  return new HearsayError('ERR_HEARSAY_CODEC', `${what} cannot be ${verb}: ${reason}`, { cause })
 }
 
 function encodeLenientJson(what: string, value: unknown): string {
