@@ -211,6 +211,19 @@ test('subscriptions that wait for their write keep their order with other calls 
   t.deepEqual(seen, ['b', 'd'])
 })
 
+test('a queued packet that cannot be serialized is skipped, and its client still logs in', async (t) => {
+  const [a] = await brokers(t)
+  await createOfflineSession(a, 'away')
+  const packet = { cmd: 'publish', topic: 'news', payload: 'invalid', qos: 2, brokerId: 'other' }
+  await a.persistence.outgoingEnqueue({ clientId: 'away' }, { ...packet, brokerCounter: 1, qos: 7 })
+  await a.persistence.outgoingUpdate({ id: 'away' }, { ...packet, brokerCounter: 2, messageId: 65_536 })
+  await publish(a, ['valid'])
+  t.deepEqual(await a.queued('away'), ['valid'])
+  const client = await a.login('away')
+  await t.notThrowsAsync(client.subscribeAsync('more', { qos: 1 }))
+  t.true((a.cluster.metrics().malformed.mqtt ?? 0) >= 2)
+})
+
 test('a client receives no messages on a denied topic, or on a $ topic through a wildcard', async (t) => {
   const [a, b] = await brokers(t)
   for (const { aedes } of [a, b])

@@ -61,7 +61,16 @@ export const isPacket: Shape<Packet> = recordOf<Packet>({
   qos: optional(isNumber),
   clientId: optional(isString),
 })
-export const isPubrel: Shape<Packet> = recordOf<Packet>({ ...ids, cmd: oneOf('pubrel') })
+const isPubrel: Shape<Packet> = recordOf<Packet>({ ...ids, cmd: oneOf('pubrel') })
+
+const MESSAGE_ID_MAX = 0xffff
+
+/** Whether aedes can send a queued packet. Otherwise it would disconnect the client after every login. */
+export function isSendable(value: unknown): value is Packet {
+  if (!isPacket(value) && !isPubrel(value)) return false
+  const { qos = 0, messageId = 0 } = value
+  return [0, 1, 2].includes(qos) && messageId <= MESSAGE_ID_MAX
+}
 
 /** Copies a packet for storage, without its wire length. */
 export function copyForStorage(packet: Packet): Packet {

@@ -4,10 +4,10 @@ import { attempt } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import { isAlone } from '../../common/member.js'
 import { perProcess } from '../../common/per-process.js'
-import { either, isBoolean, isBuffer, isNumber, isString, optional, recordOf } from '../../common/shapes.js'
+import { isBoolean, isBuffer, isNumber, isString, optional, recordOf } from '../../common/shapes.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
 import { fallbacksOf, limitReporterOf, roundTripsOf } from '../../internals.js'
-import { type Broker, type Client, copyForStorage, hash, isPacket, isPubrel, type Packet } from './packets.js'
+import { type Broker, type Client, copyForStorage, hash, isSendable, type Packet } from './packets.js'
 import { QueueSizes } from './queue-sizes.js'
 import type { PacketStore } from './store.js'
 import { createTopicMatcher } from './topic-tree.js'
@@ -50,7 +50,7 @@ interface QueuedMessage {
 }
 
 const isQueued = recordOf<QueuedMessage>({
-  packet: either(isPacket, isPubrel),
+  packet: isSendable,
   at: isNumber,
   matched: optional(isBoolean),
 })
