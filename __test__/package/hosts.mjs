@@ -89,6 +89,7 @@ for (const end of ends) {
     'package.json',
     'package-lock.json',
     'tsconfig.json',
+    'tsconfig.test.json',
   ])
     cpSync(join(ROOT, path), join(copy, path), { recursive: true })
   const comparisons = end === 'newest' ? testsOf('comparisons').map((name) => `differential/${name}`) : []

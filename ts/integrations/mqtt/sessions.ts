@@ -140,6 +140,8 @@ export class Sessions {
       return { ...Promise.withResolvers<void>(), lists: [] }
     })
     pending.lists.push(added)
+    // A whole SUBSCRIBE does not wait, so that one over the limit is rejected before aedes repeats the call.
+    if (added.length > 1) this.#writePending(id)
     return pending.promise
   }
 
