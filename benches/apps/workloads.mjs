@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { EventEmitter, on, once } from 'node:events'
 import { createServer } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { need } from '../messaging/kinds/need.mjs'
+import { need, needConnectRedis } from '../messaging/kinds/need.mjs'
 import { now } from '../processes.mjs'
 
 const REDIS_UNLOCK =
@@ -127,7 +127,7 @@ const sessions = {
     serveSessions(new (await load('integrations/express-session.js')).HearsaySessions(cluster)),
   async redis({ port }) {
     const client = need('redis').createClient({ socket: { port, host: '127.0.0.1' } })
-    return serveSessions(new (need('connect-redis').RedisStore)({ client: await client.connect() }))
+    return serveSessions(new (needConnectRedis().RedisStore)({ client: await client.connect() }))
   },
 }
 

@@ -2,7 +2,7 @@
 import { strictEqual } from 'node:assert'
 import { promisify } from 'node:util'
 import { Aedes } from 'aedes'
-import { need } from '../messaging/kinds/need.mjs'
+import { need, needConnectRedis } from '../messaging/kinds/need.mjs'
 import { cache, counters, HearsayPersistence, HearsaySessions } from './library.js'
 import type { Contender, Resources, Task } from './measure.js'
 import { callEach, startMember, startRedis, times } from './setup.js'
@@ -75,7 +75,7 @@ const sessionScan = (call: 'length' | 'all' | 'clear'): Task => ({
     const client = resources.add(need('redis').createClient({ socket: { host, port } }), (one) =>
       one.destroy(),
     )
-    const onRedis = new (need('connect-redis').RedisStore)({ client: await client.connect() })
+    const onRedis = new (needConnectRedis().RedisStore)({ client: await client.connect() })
     return pair([new HearsaySessions(await startMember(resources)), onRedis].map(open))
   },
 })

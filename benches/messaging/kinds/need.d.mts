@@ -1,1 +1,2 @@
 export const need: NodeJS.Require
+export function needConnectRedis(): ReturnType<typeof need>
