@@ -149,8 +149,9 @@ function findBigint(value: unknown, error: unknown): ReturnType<typeof findJsonL
 }
 
 function codecError(what: string, verb: 'encoded' | 'decoded', cause: unknown): HearsayError {
-  const reason = /call stack/.test(messageOf(cause)) ? 'it is nested too deeply' : messageOf(cause)
-  return new HearsayError('ERR_HEARSAY_CODEC', `${what} cannot be ${verb}: ${reason}`, { cause })
+  const hint = cause instanceof RangeError ? '; it may be too large or nested too deeply' : ''
+  const text = `${what} cannot be ${verb}: ${messageOf(cause)}${hint}`
+  return new HearsayError('ERR_HEARSAY_CODEC', text, { cause })
 }
 
 function encodeLenientJson(what: string, value: unknown): string {
