@@ -36,8 +36,6 @@ answer({
       if (++heard === awaited?.count) awaited.resolve()
     })
     cluster.respond('echo', (payload) => payload)
-    // The SDK turns on async hooks at its first use, which slows every promise from then on.
-    context.with(contextOf('sampled'), () => {})
     return cluster.self.address
   },
   async prepare({ isInstrumented }) {
