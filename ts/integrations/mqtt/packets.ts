@@ -35,6 +35,8 @@ export interface Client {
 /** The fields of an aedes broker that the persistence uses. */
 export interface Broker {
   id: string
+  /** The version of aedes. */
+  version?: string
   /** The connected clients, by ID. */
   clients?: Record<string, { subscriptions?: object; publish(packet: Packet, done: () => void): void }>
   /** The broker's emitter. It queues new messages while `current` is at least `concurrency`. */

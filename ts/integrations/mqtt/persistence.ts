@@ -82,6 +82,19 @@ const checkLimits = object({
   subscriptionsMax: limit,
 })
 
+/**
+ * aedes 2 expires an MQTT 5 session with a timer that only a reconnect to the same broker cancels. It would delete
+ * the subscriptions and the queue of a client that is connected to another broker.
+ */
+function checkBrokerVersion({ version }: Broker): void {
+  if (version === undefined || Number.parseInt(version, 10) < 2) return
+  throw new HearsayError(
+    'ERR_HEARSAY_VERSION',
+    `HearsayPersistence does not support aedes ${version}, which deletes the session of a client that has ` +
+      'moved to another broker; run npm install aedes@1',
+  )
+}
+
 /** The parts of a persistence, on one member. */
 interface Parts {
   store: PacketStore
@@ -158,8 +171,13 @@ export class HearsayPersistence {
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'the persistence was used before its setup had finished')
   }
 
-  /** Loads the cluster's sessions. aedes calls it when the broker starts. */
+  /**
+   * Loads the cluster's sessions. aedes calls it when the broker starts.
+   *
+   * @throws `ERR_HEARSAY_VERSION` for aedes 2 or later.
+   */
   async setup(broker: Broker): Promise<void> {
+    checkBrokerVersion(broker)
     this.broker = broker
     const { store, sessions, queues, retained, wills } =
       this.#member.running ?? (await this.#member.use((parts) => parts))
