@@ -208,12 +208,15 @@ test('one page lists the environment variables that the package reads, and no ot
   const code = [...files(join(root, 'ts'), /\.ts$/), join(root, 'native/hearsay.cjs')]
     .map((file) => readFileSync(file, 'utf8'))
     .join('\n')
-  const used = new Set(code.match(/(?<=\benv\.)\w+|\bHEARSAY_[A-Z_]+/g))
+  const destructured = /(?<=[{,] )\w+(?=[^{}]*\} = process\.env\b)/g
+  const used = new Set(
+    [/(?<=\benv\.)\w+|\bHEARSAY_[A-Z_]+/g, destructured].flatMap((pattern) => code.match(pattern) ?? []),
+  )
   // The bundler replaces this name with a constant.
   used.delete('HEARSAY_VERSION')
   if (code.includes('debuglog(')) used.add('NODE_DEBUG')
   const page = read('docs/reference/environment.md')
-  const listed = new Set(page.match(/(?<=`)(HEARSAY_[A-Z_]+(?=`)|([a-z]*_|[A-Z])\w+(?=`(, `\w+`)* \|))/g))
+  const listed = new Set(page.match(/(?<=`)HEARSAY_[A-Z_]+(?=`)|(?<=^\| (`\w+`, )*`)\w+/gm))
   t.deepEqual([...listed].sort(), [...used].sort())
 })
 
