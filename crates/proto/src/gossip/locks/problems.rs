@@ -153,7 +153,7 @@ impl Gossip {
         if self.forming.was_last_voter() {
             return Some(format!(
                 "the cluster was scaled down to this member, but its other seeds may have started a new \
-                 one since: {unseen}; remove them from seeds, or set locks.presumeDeadAfterMs"
+                 one since: {unseen}; start them, or remove them from seeds if they no longer run"
             ));
         }
         let locks = &self.locking.locks;

@@ -514,7 +514,7 @@ fn the_last_member_says_that_its_other_seeds_could_have_a_group() {
     world.boot(&[0], &[0, 1]);
     assert!(!world.locks(0, secs(20)));
     let problem = world.hosts[0].gossip.bootstrap_problem();
-    let advice = "remove them from seeds, or set locks.presumeDeadAfterMs";
+    let advice = "start them, or remove them from seeds if they no longer run";
     assert!(
         matches!(&problem, Some(BootstrapProblem::NoQuorum(why)) if why.ends_with(advice)),
         "{problem:?}"
@@ -530,6 +530,15 @@ fn the_last_member_says_that_its_other_seeds_could_have_a_group() {
     assert!(!world.locks(1, secs(15)), "this member was not the last");
     let why = world.hosts[1].gossip.describe_missing_voters().unwrap();
     assert!(why.contains("last voters: m0; after a restart, more than half of the seeds"), "{why}");
+}
+
+#[test]
+fn the_last_member_gets_locks_once_its_other_seeds_run() {
+    let mut world = scaled_down(2);
+    world.boot(&[0], &[0, 1]);
+    assert!(!world.locks(0, secs(20)));
+    world.boot(&[1], &[0, 1]);
+    assert!(world.locks(0, secs(20)));
 }
 
 #[test]
