@@ -3,15 +3,17 @@ import test from 'ava'
 import { startReachable } from '../../ts/cli/reachable.js'
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
 
-/** Returns what a command does whose seed on loopback has the address `peer`. */
-async function stepsBeside(peer: string, options: ClusterOptions): Promise<string[]> {
+/** Returns what a command does whose seed on loopback has the address `peer`. A late seed joins after the start. */
+async function stepsBeside(peer: string, options: ClusterOptions, isLate = false): Promise<string[]> {
   const steps: string[] = []
+  const peers = isLate ? [] : [{ address: peer }]
+  const untilJoined = async (): Promise<void> => void peers.push({ address: peer })
   Cluster.start = (async ({ bind }: { bind: string }) => {
     steps.push(bind)
     const self = { address: bind }
-    return { self, members: () => [self, { address: peer }], leave: async () => steps.push('leave') }
+    return { self, members: () => [self, ...peers], leave: async () => steps.push('leave') }
   }) as never
-  await startReachable({ seeds: ['127.0.0.1:7946'], ...options }, 0)
+  await startReachable({ seeds: ['127.0.0.1:7946'], ...options }, 0, isLate ? untilJoined : undefined)
   return steps
 }
 
@@ -21,4 +23,6 @@ test('a command listens on all interfaces only beside a member that other machin
   t.deepEqual(await stepsBeside('127.0.0.1:7946', { keys }), ['127.0.0.1:0'])
   t.deepEqual(await stepsBeside('10.0.0.1:7946', {}), ['127.0.0.1:0'])
   t.deepEqual(await stepsBeside('10.0.0.1:7946', { keys, bind: '127.0.0.1:1' }), ['127.0.0.1:1'])
+  t.deepEqual(await stepsBeside('10.0.0.1:7946', { keys }, true), ['127.0.0.1:0', 'leave', '0.0.0.0:0'])
+  t.deepEqual(await stepsBeside('127.0.0.1:7946', { keys }, true), ['127.0.0.1:0'])
 })

@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { constants } from 'node:os'
+import type { Cluster } from '../cluster.js'
 import { codeOf, messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import type { Held } from '../coordination/lock.js'
@@ -17,6 +18,8 @@ const WAIT_MAX_S = 2_147_483
 const JOIN_TIMEOUT_RANGE_S = [5, 30] as const
 /** Maximum seeds that `hearsay lock` takes from the member list of the agent at `--http`. */
 const SEEDS_MAX = 8
+/** The largest `limits.valueBytesMax`. A member with a lower limit than its cluster could fail to join or to lock. */
+const VALUE_BYTES_MAX = 16_777_216
 
 /** Timeout of one request that checks whether the agent can be granted locks. */
 const POLL_TIMEOUT_S = 10
@@ -58,6 +61,36 @@ async function findSeeds(context: Context, wait: number): Promise<string[]> {
   await waitUntilAgentCanLock(context, wait)
   const { members } = await client.request<{ members: { address: string }[] }>('v1/members')
   return members.slice(0, SEEDS_MAX).map(({ address }) => address)
+}
+
+/** Starts the temporary member that holds the lock, and waits until it has joined. `wait` is in seconds. */
+function joinCluster(args: Args, seeds: string[], wait: number, signal: AbortSignal): Promise<Cluster> {
+  const keysFile = args.text('keys-file')
+  const joinS = Math.min(Math.max(wait, JOIN_TIMEOUT_RANGE_S[0]), JOIN_TIMEOUT_RANGE_S[1])
+  const options = {
+    cluster: args.text('cluster'),
+    bind: args.text('bind'),
+    seeds,
+    // Without a key, this member can join only a cluster that has chosen to have none.
+    keys: keysFile === undefined ? ['none'] : readKeys(keysFile),
+    tags: { role: 'lock' },
+    // This machine may vanish with its job, and must not take the quorum along.
+    locks: { voter: false },
+    limits: { valueBytesMax: VALUE_BYTES_MAX },
+  }
+  return startReachable(options, 0, (cluster) =>
+    cluster.ready({ members: 2, timeoutMs: Math.ceil(joinS * 1_000), signal }).catch((error) => {
+      if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
+      const ignored = ignoredVariables(args).filter(
+        ({ flag }) => flag === '--keys-file' || flag === '--cluster',
+      )
+      const unread = ignored.map(({ variable }) => `; ${variable} is not read`).join('')
+      const needs = `pass the same --keys-file and --cluster as the other members${unread}`
+      throw new CommandFailed(
+        `no member at ${seeds.join(', ')} accepted this member within ${joinS} s; ${needs}`,
+      )
+    }),
+  )
 }
 
 function reportLingering(pids: readonly number[]): void {
@@ -134,8 +167,6 @@ const lock: Command = {
     const [key = '', file = '', ...commandArgs] = words
     const wait = parseWaitSeconds(args)
     const seeds = await findSeeds(context, wait)
-    const keysFile = args.text('keys-file')
-    const joinS = Math.min(Math.max(wait, JOIN_TIMEOUT_RANGE_S[0]), JOIN_TIMEOUT_RANGE_S[1])
     let isWaiting = true
     const ended = new AbortController()
     for (const name of ['SIGTERM', 'SIGHUP'] as const)
@@ -144,29 +175,9 @@ const lock: Command = {
         ended.abort()
       })
     const signal = AbortSignal.any([context.signal, ended.signal])
-    const options = {
-      cluster: args.text('cluster'),
-      bind: args.text('bind'),
-      seeds,
-      // Without a key, this member can join only a cluster that has chosen to have none.
-      keys: keysFile === undefined ? ['none'] : readKeys(keysFile),
-      tags: { role: 'lock' },
-      // This machine may vanish with its job, and must not take the quorum along.
-      locks: { voter: false },
-    }
-    const cluster = await startReachable(options, 0)
+    let cluster: Cluster | undefined
     try {
-      await cluster.ready({ members: 2, timeoutMs: Math.ceil(joinS * 1_000), signal }).catch((error) => {
-        if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
-        const ignored = ignoredVariables(args).filter(
-          ({ flag }) => flag === '--keys-file' || flag === '--cluster',
-        )
-        const unread = ignored.map(({ variable }) => `; ${variable} is not read`).join('')
-        const needs = `pass the same --keys-file and --cluster as the other members${unread}`
-        throw new CommandFailed(
-          `no member at ${seeds.join(', ')} accepted this member within ${joinS} s; ${needs}`,
-        )
-      })
+      cluster = await joinCluster(args, seeds, wait, signal)
       const held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })
       isWaiting = false
       const env = { ...process.env, HEARSAY_LOCK_TOKEN: String(held.token) }
@@ -187,7 +198,7 @@ const lock: Command = {
     } finally {
       // Leave gracefully even after a SIGTERM, such as from `timeout`, so that the other members do not
       // declare this one dead.
-      await cluster.leave()
+      await cluster?.leave()
     }
   },
 }

@@ -20,17 +20,31 @@ const mayBeExpelled = (cluster: Cluster): boolean =>
 /**
  * Starts a member that its cluster can reach. Unless `options` has `bind`, the member listens on `port`: on
  * loopback if the whole cluster does, and otherwise on all interfaces.
+ *
+ * `untilJoined` can wait for a seed that starts later, whose address then counts too.
  */
-export async function startReachable(options: ClusterOptions, port: number): Promise<Cluster> {
-  if (options.bind !== undefined) return await Cluster.start(options)
+export async function startReachable(
+  options: ClusterOptions,
+  port: number,
+  untilJoined?: (cluster: Cluster) => Promise<void>,
+): Promise<Cluster> {
+  const startAt = async (bind: string): Promise<Cluster> => {
+    const cluster = await Cluster.start({ ...options, bind })
+    await untilJoined?.(cluster).catch(async (error: unknown) => {
+      await cluster.leave()
+      throw error
+    })
+    return cluster
+  }
+  if (options.bind !== undefined) return await startAt(options.bind)
   const seeds = Array.isArray(options.seeds) ? options.seeds : []
   try {
-    const cluster = await Cluster.start({ ...options, bind: `${hostFor(seeds)}:${port}` })
+    const cluster = await startAt(`${hostFor(seeds)}:${port}`)
     // Without `keys`, a member may not listen on all interfaces.
     if (options.keys === undefined || !mayBeExpelled(cluster)) return cluster
     await cluster.leave()
   } catch (error) {
     if (!isLoopbackRejection(error)) throw error
   }
-  return await Cluster.start({ ...options, bind: `${wildcardFor(seeds)}:${port}` })
+  return await startAt(`${wildcardFor(seeds)}:${port}`)
 }
