@@ -85,7 +85,7 @@ test.serial(
     t.like(problemOf(tc.clusters[0], 'roster-copy-lost'), {
       severity: 'warning',
       message:
-        "the roster 'users' has lost the data of m3, and the copy from the other owners is not complete",
+        "the roster 'users' has lost the data of m3, and the change that copies it from the other owners is not complete",
     })
     allowed.open()
     await settled('m0 m1 m2 m3')

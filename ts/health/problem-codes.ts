@@ -29,7 +29,7 @@
  * | `messages-lost` | This member has missed broadcasts or direct messages, and has emitted `lagged`. | Reload what the messages keep up to date. Look for a blocked event loop or a partition. |
  * | `degraded` | A feature keeps timing out on other members, and continues with a weaker result. | Look for a blocked event loop, CPU overload or packet loss. |
  * | `roster-member-missing` | A member of a roster is not live, so its keys lack a replica and changes wait. | Restart it under its name, or remove it (docs/guides/roster.md). |
- * | `roster-copy-lost` | A member of a roster has lost its disk, and is not ready until it has copied its data again. | Wait before you replace another disk. |
+ * | `roster-copy-lost` | A member of a roster has lost its disk, and is not ready until its copy and the roster's change are complete. | Start any member of the roster that is down. Wait before you replace another disk. |
  * | `work-failing` | A leader function, a roster's `fill` or a responder keeps throwing. | Fix the error in `message`. |
  * | `work-stuck` | A leader function or a roster's `fill` still runs 30 s after its signal was aborted, or a `fill` has run for five minutes. | Pass the signal to its calls, and set timeouts. Restart a process that is hung. |
  * | `memory-low` | The container is close to its memory limit. | Give all members more memory, or delete state keys. |

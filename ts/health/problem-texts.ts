@@ -164,8 +164,8 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `Restart each missing member under its name. With an empty directory, it copies its data again.${command ? ` To remove a member that will not come back: ${command}` : ''}`,
   ],
   'roster-copy-lost': ({ detail, command }) => [
-    `${detail}, and the copy from the other owners is not complete`,
-    `Replace no other disk until this problem is resolved. A member that has lost its data is not ready until then.${command ? ` To see which members the copy waits for: ${command}` : ''}`,
+    `${detail}, and the change that copies it from the other owners is not complete`,
+    `Replace no other disk until this problem is resolved. A member that has lost its data is not ready until then.${command ? ` To see which members the change waits for: ${command}` : ''}`,
   ],
   'work-failing': ({ detail, facts }) => [
     `${detail} (${facts.failures} times within five minutes)`,
