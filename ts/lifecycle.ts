@@ -17,7 +17,7 @@ import type { Published } from './members/announcer.js'
 import { awaitArrivingState } from './members/arriving-state.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
-import { logEvent } from './members/log-records.js'
+import { logEvent, warnOfUnsavedWrites } from './members/log-records.js'
 import { isLocalAddress, loopbackRejection } from './members/loopback.js'
 import { PortSharing } from './members/port-sharing.js'
 import { TurnLimit } from './messages/pacing.js'
@@ -406,6 +406,9 @@ export class Lifecycle implements ComponentHost {
         return
       case 'problems':
         return health.update()
+      case 'writesUnsaved':
+        internalsOf(this.#cluster).unsavedKeyCount = event.changes
+        return warnOfUnsavedWrites(log, event.changes)
       default:
         return logEvent(log, event, (address) => this.#isUnknownAddress(address))
     }

@@ -362,6 +362,7 @@ test.serial('shutdown() skips its default delay only in local development', asyn
     { NODE_ENV: 'test' },
     { NODE_TEST_CONTEXT: 'child' },
     { npm_lifecycle_event: 'dev' },
+    { NODE_RUN_SCRIPT_NAME: 'dev' },
   ])
     t.is(delayWith(sign, local), 0)
   process.stdout.isTTY = true

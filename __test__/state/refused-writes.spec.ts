@@ -54,6 +54,7 @@ async function runWithoutSeed(script: string) {
   return child(`
     delete process.env.NODE_ENV
     delete process.env.npm_lifecycle_event
+    delete process.env.NODE_RUN_SCRIPT_NAME
     const seeds = ['${await freeAddress()}']
     async function write(options) {
       const cluster = await Cluster.start({ seeds, joinTimeoutMs: 100, ...options })
@@ -73,6 +74,39 @@ test('a script that has reached no seed fails when it discards a confirmed write
   t.is(stdout, 'ERR_HEARSAY_SEED\nleft\n', stderr)
   t.is(stderr.match(/1 may be lost. No other member was reachable/g)?.length, 2, stderr)
   t.is(code, 1)
+})
+
+test('a script fails too if it has found no address for its seeds', async (t) => {
+  const { code, stdout, stderr } = await runWithoutSeed(`
+    const fail = () => Promise.reject(new Error('the registry is down'))
+    const unresolved = await Cluster.start()
+    await unresolved.join(['no-such-host.invalid:7946']).catch(() => {})
+    while (unresolved.health().healthy) await new Promise((resolve) => setTimeout(resolve, 20))
+    await unresolved.state.setAndSpread('flag', 1)
+    await leave(unresolved)
+    await leave(await write({ seeds: fail }))
+    ;(await write({ seeds: fail })).unref()`)
+  t.deepEqual({ code, stdout }, { code: 1, stdout: 'ERR_HEARSAY_SEED\n'.repeat(2) }, stderr)
+  t.regex(stderr, /exiting with confirmed writes that reached no seed/)
+})
+
+test('a script whose seed function fails succeeds once it has a peer, as does one without seeds', async (t) => {
+  const { code, stdout, stderr } = await runWithoutSeed(`
+    const joined = await write({ seeds: () => Promise.reject(new Error('the registry is down')) })
+    const peer = await Cluster.start()
+    await joined.join([peer.self.address])
+    await joined.ready({ members: 2, timeoutMs: 60_000 })
+    await leave(joined)
+    await peer.stop()
+    await leave(await write({ seeds: () => [] }))`)
+  t.deepEqual({ code, stdout }, { code: 0, stdout: 'left\n'.repeat(2) }, stderr)
+})
+
+test('a leave without a seed succeeds in a service that handles only the signal of nodemon', async (t) => {
+  const { stdout, stderr } = await runWithoutSeed(`
+    process.once('SIGUSR2', () => {})
+    await leave(await write())`)
+  t.is(stdout, 'left\n', stderr)
 })
 
 test('a leave without a seed succeeds if it loses no confirmed write, or belongs to a service or a test', async (t) => {
@@ -105,6 +139,8 @@ test('a leave without a seed succeeds in tests, reloads and cluster workers that
       mocha: [[globalThis, { describe() {}, it() {} }]],
       'node --watch': [[process.env, { WATCH_REPORT_DEPENDENCIES: '1' }]],
       'npm test': [[process.env, { npm_lifecycle_event: 'test' }]],
+      vitest: [[process.env, { VITEST: 'true', NODE_ENV: 'ci' }]],
+      'node --run test': [[process.env, { NODE_RUN_SCRIPT_NAME: 'test' }]],
       'npm run dev': [[process.env, { npm_lifecycle_event: 'dev' }]],
       worker: [[process, { send() {} }], [nodeCluster, { isWorker: true }]],
       'npm run migrate': [[process.env, { npm_lifecycle_event: 'migrate' }]],

@@ -314,6 +314,32 @@ renamingOpenFiles('a script with unref() fails if the disk rejects its last writ
   t.is(code, 1)
 })
 
+renamingOpenFiles(
+  'leave() rejects in a script whose writes were not saved, but not in a service',
+  async (t) => {
+    const { code, stdout, stderr } = await child(`
+    import { renameSync, rmSync } from 'node:fs'
+    for (const name of ['NODE_ENV', 'npm_lifecycle_event', 'NODE_RUN_SCRIPT_NAME']) delete process.env[name]
+    const breakDisk = (path) => renameSync(path + '/hearsay.log', path + '/away')
+    const remove = (path) => rmSync(path, { recursive: true, maxRetries: 5 })
+    async function run(name, beforeWrite, finish = (cluster) => cluster.leave()) {
+      const path = ${JSON.stringify(t.context.directory)} + '/' + name
+      const cluster = await Cluster.start({ storage: { path } })
+      beforeWrite(path)
+      cluster.state.set('last', 1)
+      await finish(cluster).catch(({ code }) => console.log(name, code))
+      await cluster.leave()
+    }
+    await run('healthy', () => {})
+    await run('script', breakDisk)
+    await run('removed', remove)
+    await run('shutdown', breakDisk, (cluster) => cluster.shutdown({ delayMs: 0 }))
+    process.once('SIGTERM', () => {})
+    await run('service', breakDisk)`)
+    t.deepEqual({ code, stdout }, { code: 0, stdout: 'script ERR_HEARSAY_STORAGE\n' }, stderr)
+  },
+)
+
 renamingOpenFiles('a script with unref() that has removed its directory exits with 0', async (t) => {
   const remove = `(await import('node:fs')).rmSync(storage.path, { recursive: true, maxRetries: 5 })`
   const { code, stderr } = await child(importScript(t, 1, `;${remove}; cluster.state.set('last', 1)`))

@@ -30,9 +30,6 @@ export function logEvent(log: Log, event: NativeEvent, isForeign: (address: stri
       log.write('warn', { writes }, text)
       break
     }
-    case 'writesUnsaved':
-      warnOfUnsavedWrites(log, event.changes)
-      break
     case 'logged':
       log.write(event.level, event.facts, event.message)
       break
@@ -50,7 +47,7 @@ export function warnOfUnsavedWrites(log: Log, changes: number | undefined): void
   const lost = changes === undefined ? '' : `: ${changes} are not on disk`
   log.alarm(
     text + lost,
-    'The disk of `storage.path` has failed or is too slow. Check it, then repeat the writes.',
+    '`storage.path` was removed, or its disk is full, has failed or is too slow. Check it, then repeat the writes.',
   )
   log.write('warn', { changes }, text)
 }

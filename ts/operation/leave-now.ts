@@ -1,4 +1,3 @@
-import { existsSync } from 'node:fs'
 import { drain } from '../addon/drain.js'
 import { attachedCaches } from '../common/attached.js'
 import { attempt } from '../common/errors.js'
@@ -8,6 +7,7 @@ import { internalsOf, roundTripsOf } from '../internals.js'
 import { stopTimeoutMs } from '../members/lifetime.js'
 import { logEvent, warnOfUnsavedWrites } from '../members/log-records.js'
 import type { NativeCluster } from '../native.js'
+import { wantsWritesSaved } from '../state/unsaved-writes.js'
 
 /**
  * How long an exiting process waits for each of two steps: handing cached values to other members, and
@@ -26,16 +26,21 @@ export function leaveNow(cluster: object): void {
   const internals = internalsOf(cluster)
   const { native, log, storagePath } = internals
   if (native === undefined || log === undefined) return
-  const hasStrandedWrites = internals.strandedWritesError?.() !== undefined
+  const stranded = internals.strandedWritesError?.()
   const timeoutMs = attempt(() => roundTripsOf(cluster).timeoutMs(LEAVE_TIMEOUT_MS)) ?? LEAVE_TIMEOUT_MS
   // This fails if the member is already stopping. It may still be saving its writes then.
   attempt(() => beginLeave(cluster, native, timeoutMs))
   const outcome = waitForStop(native, log, timeoutMs + stopTimeoutMs(storagePath !== undefined))
   internals.native = undefined
   if (outcome === 'stuck' && storagePath !== undefined) warnOfUnsavedWrites(log, undefined)
-  // A program that has removed the directory, as tests do, does not want the writes.
-  const hasUnsavedWrites = outcome !== 'stopped' && storagePath !== undefined && existsSync(storagePath)
-  if ((hasStrandedWrites || hasUnsavedWrites) && !Number(process.exitCode)) process.exitCode = 1
+  if (stranded !== undefined)
+    log.advise(
+      { error: stranded },
+      'exiting with confirmed writes that reached no seed',
+      'Check `seeds`, then repeat the writes.',
+    )
+  const hasUnsavedWrites = outcome !== 'stopped' && wantsWritesSaved(internals)
+  if ((stranded !== undefined || hasUnsavedWrites) && !Number(process.exitCode)) process.exitCode = 1
 }
 
 function beginLeave(cluster: object, native: NativeCluster, timeoutMs: number): void {
@@ -53,9 +58,11 @@ function waitForStop(native: NativeCluster, log: Log, timeoutMs: number): 'stopp
   for (let waitedMs = 0; waitedMs < timeoutMs; waitedMs += POLL_INTERVAL_MS) {
     for (const event of drain(native).events) {
       if (event.type === 'stopped') return isSaved ? 'stopped' : 'unsaved'
-      if (event.type === 'writesUnsaved') isSaved = false
-      if (event.type === 'writesUnsaved' || event.type === 'writesUnconfirmed')
-        logEvent(log, event, () => false)
+      if (event.type === 'writesUnconfirmed') logEvent(log, event, () => false)
+      if (event.type === 'writesUnsaved') {
+        isSaved = false
+        warnOfUnsavedWrites(log, event.changes)
+      }
     }
     Atomics.wait(nothing, 0, 0, POLL_INTERVAL_MS)
   }

@@ -10,6 +10,7 @@ import { after, clearInterval, performance, setInterval, sleep } from '../common
 import type { Health } from '../health/health.js'
 import { internalsOf } from '../internals.js'
 import { isLoopback } from '../options/check.js'
+import { packageScriptName } from '../options/environment.js'
 import { isManagedWorker } from '../options/workers.js'
 import { destroyConnections, hasNoHttpConnections, isServingRequest, socketsOf } from './connections.js'
 import { http2SessionsOf } from './http2-sessions.js'
@@ -215,7 +216,7 @@ async function close(
 function isDevelopment(): boolean {
   if (process.env.KUBERNETES_SERVICE_HOST || isManagedWorker()) return false
   if (process.env.NODE_ENV) return ['development', 'test'].includes(process.env.NODE_ENV)
-  if (/^(dev|watch)\b/.test(process.env.npm_lifecycle_event ?? '')) return true
+  if (/^(dev|watch)\b/.test(packageScriptName())) return true
   // `node --watch` and `node --test` set these variables.
   return Boolean(
     process.env.WATCH_REPORT_DEPENDENCIES || process.env.NODE_TEST_CONTEXT || process.stdout.isTTY,

@@ -10,6 +10,10 @@ import type { ClusterOptions } from './options.js'
 export const variable = (name: string, env: NodeJS.ProcessEnv = process.env): string | undefined =>
   env[name]?.trim() || undefined
 
+/** The script of package.json that `node --run` or a package manager has started this process for; empty if none. */
+export const packageScriptName = (): string =>
+  process.env.NODE_RUN_SCRIPT_NAME ?? process.env.npm_lifecycle_event ?? ''
+
 const list = (text: string | undefined): string[] =>
   (text ?? '').split(/[\s,]+/).filter((part) => part !== '')
 
