@@ -1,7 +1,7 @@
 // The choice between the stream and datagrams for requests about claims, in virtual time.
 import '../support/virtual-time.js'
 import test from 'ava'
-import { NO_DELAY } from '../../ts/common/round-trips.js'
+import { RoundTrips } from '../../ts/common/round-trips.js'
 import { isAnything } from '../../ts/common/shapes.js'
 import type { WaitOptions } from '../../ts/common/wait.js'
 import { ClaimRequests } from '../../ts/coordination/claim/requests.js'
@@ -15,6 +15,7 @@ type Way = 'stream' | 'datagram'
 async function countStreamRequests(
   seconds: number,
   latencyMs: (member: string, way: Way, second: number) => number,
+  roundTripMs = 0,
 ): Promise<Record<string, number>> {
   const loop = new Loop(1)
   const counts: Record<string, number> = { faulty: 0, healthy: 0 }
@@ -24,7 +25,8 @@ async function countStreamRequests(
     return new Promise((resolve) => loop.at(latencyMs(member, way, loop.time / 1_000), () => resolve('yes')))
   }
   const inbound = { request } as unknown as RoutesHost['inbound']
-  const routes = new PeerRoutes({ name: 'self', inbound, roundTrips: NO_DELAY, relays: () => [] })
+  const roundTrips = new RoundTrips(() => roundTripMs)
+  const routes = new PeerRoutes({ name: 'self', inbound, roundTrips, relays: () => [] })
   const requests = new ClaimRequests(routes, inbound)
   for (let second = 0; second < seconds; second++) {
     for (const member of Object.keys(counts)) void requests.send(member, {}, isAnything, { timeoutMs: 5_000 })
@@ -33,11 +35,13 @@ async function countStreamRequests(
   return counts
 }
 
-test.serial('a member without TCP delays one request a minute', async (t) => {
-  const counts = await countStreamRequests(150, (member, way) =>
-    member === 'faulty' && way === 'stream' ? 501 : 1,
-  )
-  t.deepEqual(counts, { faulty: 3, healthy: 150 })
+test.serial('a member without TCP delays one request a minute, at any distance', async (t) => {
+  for (const roundTripMs of [1, 150, 300]) {
+    const latencyMs = (member: string, way: Way): number =>
+      member === 'faulty' && way === 'stream' ? 500 + roundTripMs : 1.5 * roundTripMs
+    const counts = await countStreamRequests(150, latencyMs, roundTripMs)
+    t.deepEqual(counts, { faulty: 3, healthy: 150 }, `${roundTripMs} ms`)
+  }
 })
 
 test.serial('a member that was only busy gets its requests on the stream again', async (t) => {

@@ -22,6 +22,11 @@ export class RoundTrips {
     this.#measure = measure
   }
 
+  /** The measured round trip to a member in milliseconds, without any allowance. */
+  measuredMs(member: string): number {
+    return this.#measure(member)
+  }
+
   /**
    * Returns a timeout in whole milliseconds. `lanMs` is the timeout on a LAN, where it only covers the peer's
    * own work. The time on the network is added to it.

@@ -6,7 +6,10 @@ import type { WaitOptions } from '../../common/wait.js'
 import { connectionless } from '../../messages/connectionless.js'
 import type { Inbound } from '../../messages/inbound.js'
 
-/** A request whose stream stalls is repeated as a datagram after 500 ms, so its answer takes longer than this. */
+/**
+ * A request whose stream stalls is repeated as a datagram after 500 ms or more, so its answer takes longer than this
+ * plus one round trip. The allowance of a timeout would hide that on a distant link.
+ */
 const SLOW_ANSWER_MS = 400
 /** How long a member gets datagrams after a slow answer. */
 const DATAGRAM_PERIOD_MS = 60_000
@@ -43,7 +46,7 @@ export class PeerTransport {
     const answer = await this.#inbound.request(member, topic, payload, shape, options)
     const tookMs = performance.now() - sentAt
     // The first comparison saves a call of the addon for each fast answer.
-    if (tookMs > SLOW_ANSWER_MS && tookMs > this.#roundTrips.delayMs(SLOW_ANSWER_MS, { member }))
+    if (tookMs > SLOW_ANSWER_MS && tookMs > SLOW_ANSWER_MS + this.#roundTrips.measuredMs(member))
       this.#datagramsUntil.set(member, sentAt + DATAGRAM_PERIOD_MS)
     return answer
   }
