@@ -153,7 +153,7 @@ async function buildAddon() {
   }
   await step(
     'addon',
-    'building the optimised addon (the first time, about 3 minutes on two cores)',
+    'building the optimised addon (the first time, about 5 minutes on two cores)',
     print,
     binaries(ROOT).length > 0 && generated.every((file) => existsSync(join(ROOT, file))),
     [napiBuild('native', '--profile', 'local')],
