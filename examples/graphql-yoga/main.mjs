@@ -12,9 +12,10 @@ const ask = (server, query, accept = 'application/json') =>
     body: JSON.stringify({ query }),
   })
 
-const { body } = await ask(first, 'subscription { commented(post: 7) }', 'text/event-stream')
+// Keep the response, because Node.js cancels the unread body of one that is garbage collected.
+const response = await ask(first, 'subscription { commented(post: 7) }', 'text/event-stream')
 await ask(second, 'mutation { comment(post: 7, text: "well said") }')
-for await (const part of body.pipeThrough(new TextDecoderStream())) {
+for await (const part of response.body.pipeThrough(new TextDecoderStream())) {
   const [data] = /{.*}/.exec(part) ?? []
   if (data === undefined) continue
   console.log('a client of the first server hears', data)
