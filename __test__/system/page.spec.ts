@@ -150,7 +150,20 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   await page.getByLabel('Show keys with this prefix').fill('flags/')
   await page.getByText('no keys that begin with flags/').waitFor()
   t.is(await page.evaluate('window.hurt'), undefined)
-  self.state.delete(MARKUP)
+
+  // A key can be deleted between its listing and the request for its open value.
+  const valueUrl = new URL(`v1/state/${encodeURIComponent(MARKUP)}`, url).href
+  const reader = pages['wide-dark']
+  await reader.route(valueUrl, (route) => {
+    self.state.delete(MARKUP)
+    return route.continue()
+  })
+  const notFound = reader.waitForResponse(
+    (response) => response.url() === valueUrl && response.status() === 404,
+  )
+  self.state.set(MARKUP, 'last')
+  await notFound
+  await reader.locator('.keys button', { hasText: MARKUP }).waitFor({ state: 'hidden' })
 
   // Memory, slow calls and topics: each name as text, and the payloads of a followed topic too.
   self.state.set(`${MARKUP}/big`, 'x'.repeat(5_000))
@@ -207,7 +220,9 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
 
   await page.getByLabel('Show members with this').fill('role=api')
   await until(async () => (await page.locator('.members tbody tr').count()) === 2)
-  t.deepEqual(errors, [])
+  // The browser logs every 404, including that of the deleted key.
+  const unexpected = errors.filter((error) => !(error.startsWith(`${valueUrl}: `) && error.includes(' 404 ')))
+  t.deepEqual(unexpected, [])
 })
 
 test('a member with a token asks for it once', async (t) => {
