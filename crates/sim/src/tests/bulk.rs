@@ -536,19 +536,57 @@ fn slow_regions() -> World {
     world
 }
 
-#[test]
-fn an_import_over_slow_links_between_regions_reaches_each_member_once() {
-    const KEYS: usize = 1_800;
-    let mut world = slow_regions();
+const IMPORTED_KEYS: usize = 1_800;
+
+/// Lets host 0 write 1.8 MB at once, and asserts that these hosts have it within the time. Returns how many copies
+/// all members have sent, up to 5 s later.
+#[track_caller]
+fn import(world: &mut World, hosts: &[usize], within: Duration) -> f64 {
     let before = world.bytes_sent();
     world.command(0, |gossip, now| {
-        for number in 0..KEYS {
+        for number in 0..IMPORTED_KEYS {
             gossip.set(now, format!("key/{number:06}").as_bytes(), [7; 1_000].into(), None).unwrap();
         }
     });
-    let hosts = all(&world);
-    let took = expect_keys(&mut world, &hosts, KEYS, Duration::from_secs(10));
+    expect_keys(world, hosts, IMPORTED_KEYS, within);
     world.run(Duration::from_secs(5));
-    let copies = (world.bytes_sent() - before) as f64 / (KEYS * 1_029) as f64;
-    assert!(copies < 8.1, "{copies} copies in {took:?}");
+    (world.bytes_sent() - before) as f64 / (IMPORTED_KEYS * 1_029) as f64
+}
+
+#[test]
+fn an_import_over_slow_links_between_regions_reaches_each_member_once() {
+    let mut world = slow_regions();
+    let hosts = all(&world);
+    let copies = import(&mut world, &hosts, Duration::from_secs(10));
+    assert!(copies < 8.1, "{copies} copies");
+}
+
+/// Five members with round trips of 150 ms. Those in `slow` receive 250 kB a second.
+fn distant_members(slow: &[usize]) -> World {
+    let mut world = World::new(1, 5, Config::lan());
+    world.checker.audit_every_steps(20_000);
+    world.network.delay = MS * 75;
+    world.start_whole(5);
+    world.run(Duration::from_secs(15));
+    slow.iter().for_each(|host| world.network.limit_downlink(*host, 250_000.0));
+    world
+}
+
+#[test]
+fn a_distant_member_behind_a_slow_link_does_not_delay_an_import_for_the_others() {
+    for slow in 1..5 {
+        let mut world = distant_members(&[slow]);
+        let healthy = Vec::from_iter((1..5).filter(|host| *host != slow));
+        import(&mut world, &healthy, BEFORE_REPAIR);
+        expect_keys(&mut world, &[slow], IMPORTED_KEYS, Duration::from_secs(5));
+    }
+}
+
+#[test]
+fn bypassing_a_slow_forwarder_for_an_equally_slow_member_costs_less_than_half_a_copy() {
+    let ring = ring(&distant_members(&[]));
+    let mut world = distant_members(&ring[..2]);
+    let copies = import(&mut world, &ring, Duration::from_secs(10));
+    assert_eq!(world.sum(|metrics| metrics.rumors.peers_bypassed), 1);
+    assert!(copies < 4.5, "{copies} copies");
 }

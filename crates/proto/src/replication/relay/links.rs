@@ -2,7 +2,7 @@
 //! (`T17`, `T18`).
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use hearsay_base::RoundTrip;
@@ -54,6 +54,9 @@ pub(super) struct BatchDelivery {
     pub may_bypass: bool,
 }
 
+/// When a far peer first acknowledged a batch. The copies that are routed together share it.
+pub(super) type FirstFarAck = Arc<OnceLock<Mono>>;
+
 /// A batch in the send queue of one peer.
 #[derive(Debug)]
 pub(super) struct BatchCopy {
@@ -63,11 +66,12 @@ pub(super) struct BatchCopy {
     pub may_bypass: bool,
     /// Whether this copy is the backup of a batch whose collector is late (`T19`).
     pub is_backup: bool,
+    pub first_far_ack: FirstFarAck,
 }
 
 impl BatchCopy {
     pub fn new(batch: Arc<Batch>, span: Option<Span>, may_bypass: bool) -> BatchCopy {
-        BatchCopy { batch, span, may_bypass, is_backup: false }
+        BatchCopy { batch, span, may_bypass, is_backup: false, first_far_ack: FirstFarAck::default() }
     }
 
     pub fn take_forwarding(&mut self) -> Option<BatchDelivery> {
@@ -131,6 +135,16 @@ impl BatchLink {
     /// A new stream needs several round trips for its handshake, and again for TCP's slow start.
     fn slow_timeout(&self) -> Duration {
         self.round_trip.timeout(SLOW_LINK_TIMEOUT, 5)
+    }
+
+    /// When the acknowledgement of a message is overdue. A far peer is also late if it falls behind another far
+    /// peer, because neither the distance nor this member's own link explains that.
+    fn late_at(&self, sent: &SentMessage) -> Mono {
+        let other_ack_at = sent.copies.last().and_then(|copy| copy.first_far_ack.get());
+        let since = other_ack_at
+            .filter(|_| self.round_trip.is_far())
+            .map_or(sent.sent_at, |at| sent.sent_at.min(*at));
+        since + self.slow_timeout()
     }
 
     /// How long the oldest unacknowledged message has waited, or zero if there is none. Returns `None` if the
@@ -249,16 +263,19 @@ impl BatchLink {
     /// Handles a BATCH_ACK, and returns the batches that it acknowledges.
     pub fn acknowledge(&mut self, now: Mono, stream: StreamId, is_refused: bool) -> Option<Vec<BatchCopy>> {
         self.stream.filter(|own| *own == stream)?;
-        let SentMessage { sent_at, copies, .. } = self.in_flight.pop_front()?;
+        let sent = self.in_flight.pop_front()?;
+        let (is_late, copies) = (now >= self.late_at(&sent), sent.copies);
         self.without_backup.retain(|batch| copies.iter().all(|copy| copy.batch.number != batch.number));
-        // On a far link, a full window can take seconds. Another forwarder would be no faster, and would
-        // duplicate the batches in flight, so only the time without progress counts.
-        if let Some(next) = self.in_flight.front_mut().filter(|_| self.round_trip.is_far()) {
-            next.sent_at = now;
+        if self.round_trip.is_far() {
+            copies.iter().for_each(|copy| _ = copy.first_far_ack.set(now));
+            // A full window can take seconds here, and a bypass would duplicate it, so progress restarts the timeout.
+            if let Some(next) = self.in_flight.front_mut() {
+                next.sent_at = now;
+            }
         }
         let is_behind = self.health == LinkHealth::Lagging && self.queue.len() > WINDOW_BATCHES;
         self.has_refused = is_refused;
-        let lags = is_refused || is_behind || now >= sent_at + self.slow_timeout();
+        let lags = is_refused || is_behind || is_late;
         self.health = if lags { LinkHealth::Lagging } else { LinkHealth::Good };
         Some(copies)
     }
@@ -267,7 +284,7 @@ impl BatchLink {
     /// forwarded, so that other peers can forward them instead.
     pub fn reassign_if_late(&mut self, now: Mono) -> Vec<BatchDelivery> {
         if self.health != LinkHealth::Good
-            || self.in_flight.front().is_none_or(|sent| now < sent.sent_at + self.slow_timeout())
+            || self.in_flight.front().is_none_or(|sent| now < self.late_at(sent))
         {
             return Vec::new();
         }
@@ -292,9 +309,10 @@ impl BatchLink {
     /// When a backup is due, or the peer will count as slow or unreachable, unless it responds first.
     pub fn deadline(&self) -> Mono {
         let connecting = self.connecting_since.filter(|_| self.health != LinkHealth::Blocked);
-        let sent =
-            self.in_flight.front().map(|sent| sent.sent_at).filter(|_| self.health == LinkHealth::Good);
-        connecting.or(sent).map_or(Mono::FAR, |since| since + self.slow_timeout()).min(self.next_backup_at())
+        let sent = self.in_flight.front().filter(|_| self.health == LinkHealth::Good);
+        let late_at =
+            connecting.map(|since| since + self.slow_timeout()).or(sent.map(|sent| self.late_at(sent)));
+        late_at.unwrap_or(Mono::FAR).min(self.next_backup_at())
     }
 }
 
@@ -357,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_far_forwarder_is_bypassed_only_if_it_stops_acknowledging() {
+    fn a_far_forwarder_is_bypassed_if_it_stops_acknowledging() {
         let at = |ms| Mono(0) + Duration::from_millis(ms);
         let round_trip = RoundTrip::new(Duration::from_millis(80));
         let mut link = BatchLink { stream: Some(STREAM), round_trip, ..BatchLink::default() };
@@ -370,6 +388,31 @@ mod tests {
             link.acknowledge(at(ms), STREAM, false);
         }
         assert_eq!(link.reassign_if_late(at(1_800)).len(), 1);
+    }
+
+    #[test]
+    fn a_far_forwarder_is_bypassed_if_it_falls_behind_a_far_peer_but_not_behind_a_near_one() {
+        let at = |ms| Mono(0) + Duration::from_millis(ms);
+        let far = RoundTrip::new(Duration::from_millis(80));
+        for (other_round_trip, bypassed) in [(far, 3), (RoundTrip::NEAR, 0)] {
+            let mut links = [far, other_round_trip].map(|round_trip| BatchLink {
+                stream: Some(STREAM),
+                round_trip,
+                ..BatchLink::default()
+            });
+            for _ in 0..4 {
+                let first_far_ack = FirstFarAck::default();
+                for link in &mut links {
+                    let copy = BatchCopy::new(batch(BATCH_BYTES_MAX), Some(SPAN), true);
+                    link.push(BatchCopy { first_far_ack: first_far_ack.clone(), ..copy });
+                    link.send(at(0), &mut Sizes(vec![]));
+                }
+            }
+            let [mut slow, mut other] = links;
+            while other.acknowledge(at(100), STREAM, false).is_some() {}
+            slow.acknowledge(at(400), STREAM, false);
+            assert_eq!(slow.reassign_if_late(at(800)).len(), bypassed);
+        }
     }
 
     #[test]

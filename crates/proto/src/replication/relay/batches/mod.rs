@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::links::{Batch, BatchCopy, BatchDelivery, BatchLink, LinkHealth};
+use super::links::{Batch, BatchCopy, BatchDelivery, BatchLink, FirstFarAck, LinkHealth};
 use super::pace::{ClusterLoad, SmoothedRate};
 use super::records::RelayRecord;
 use super::{Relay, tree};
@@ -168,12 +168,8 @@ impl Batches {
                     .find(|id| *id != collector && self.health(member_table, *id) == health)
             };
             if let Some(id) = first_with(LinkHealth::Good).or_else(|| first_with(LinkHealth::Lagging)) {
-                self.links.entry(id).or_default().push(BatchCopy {
-                    batch,
-                    span: None,
-                    may_bypass: false,
-                    is_backup: true,
-                });
+                let backup = BatchCopy { is_backup: true, ..BatchCopy::new(batch, None, false) };
+                self.links.entry(id).or_default().push(backup);
             }
         }
     }
@@ -198,13 +194,15 @@ impl Batches {
             (members.start..middle, Span { first, last: second.wrapping_sub(1) }),
             (middle..members.end, Span { first: second, last }),
         ];
+        let first_far_ack = FirstFarAck::default();
         // If two members share the range's first ring position, the first half is empty. Skip that half,
         // because its end would precede its start, which denotes the whole ring.
         for (members, span) in halves.into_iter().skip(usize::from(second == first)) {
             let candidates =
                 members.take(FORWARDER_CANDIDATES).filter_map(|index| member_table.live_at(index));
             let candidates: Vec<MemberId> = candidates.filter(|id| *id != member_table.my_id()).collect();
-            self.route_half(now, member_table, &candidates, BatchDelivery { span, ..delivery.clone() });
+            let half = BatchDelivery { span, ..delivery.clone() };
+            self.route_half(now, member_table, &candidates, half, &first_far_ack);
         }
     }
 
@@ -214,6 +212,7 @@ impl Batches {
         member_table: &MemberTable,
         candidates: &[MemberId],
         half: BatchDelivery,
+        first_far_ack: &FirstFarAck,
     ) {
         candidates.iter().for_each(|id| self.probe(now, *id));
         let first_with = |health| candidates.iter().position(|id| self.health(member_table, *id) == health);
@@ -234,7 +233,13 @@ impl Batches {
             // Do not ask it to forward, because its range would wrap around the ring.
             let has_rest = place.wrapping_sub(half.span.first) < last.wrapping_sub(half.span.first);
             let span = (index == head && has_rest).then(|| Span { first: place.wrapping_add(1), last });
-            let copy = BatchCopy::new(half.batch.clone(), span, half.may_bypass);
+            let copy = BatchCopy {
+                batch: half.batch.clone(),
+                span,
+                may_bypass: half.may_bypass,
+                is_backup: false,
+                first_far_ack: first_far_ack.clone(),
+            };
             self.links.entry(id).or_default().push(copy);
         }
     }
