@@ -245,6 +245,41 @@ fn requested_writes_do_not_fill_the_queue_of_a_slow_stream() {
     }
 }
 
+/// The number of entries that a member has received over streams in answer to WRITES_WANT.
+fn streamed_answers(world: &World, host: usize) -> u64 {
+    let counts = world.hosts[host].gossip.messages.received.into_iter().enumerate();
+    counts.filter(|(kind, _)| kind_name(*kind) == Some("writes_record")).map(|(_, count)| count).sum()
+}
+
+#[test]
+fn slow_a_fetch_over_a_slow_stream_does_not_repeat_its_requests() {
+    let mut world = cluster();
+    world.frame_delay = ms(50);
+    with_lock(&mut world, 1, |world| write(world, 1, 300, 1, 2_000));
+    expect_under_lock(&mut world, 2, 300, 1);
+    let answers = streamed_answers(&world, 2);
+    assert!(answers < 400, "{answers} answers");
+}
+
+#[test]
+fn slow_a_fetch_over_a_stream_continues_if_its_requests_to_the_writer_are_lost() {
+    let mut world = cluster();
+    // Gossip alone would need several seconds for these.
+    with_lock(&mut world, 1, |world| write(world, 1, 2_000, 1, 2_000));
+    expect_under_lock(&mut world, 0, 2_000, 1);
+    let request = request(&mut world, 2, LOCK);
+    while streamed_answers(&world, 2) == 0 {
+        world.pass(ms(1));
+    }
+    world.cut.insert((1, 2));
+    world.pass(ms(500));
+    let before = streamed_answers(&world, 2);
+    world.pass(ms(1_000));
+    assert!(streamed_answers(&world, 2) > before, "other members answer");
+    release(&mut world, 2, request);
+    expect_under_lock(&mut world, 2, 2_000, 1);
+}
+
 #[test]
 fn a_large_write_does_not_wait_for_a_lost_host_that_announced_it() {
     let mut world = cluster();

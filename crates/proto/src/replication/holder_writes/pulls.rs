@@ -27,6 +27,8 @@ const DEPARTED_WRITER_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSES_PER_TIMEOUT: u32 = 4;
 /// While a long list is on its way, or streams are blocked, short lists are requested for this long.
 const LONG_LIST_TIMEOUT: Duration = Duration::from_secs(1);
+/// A writer that answers over a stream may pause for this long before its requests are repeated.
+const STREAM_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The retry interval doubles this many times. From then on, a request counts as stalled.
 const DOUBLINGS_MAX: u32 = 3;
 /// A pull reads no further rows while it lacks this many versions.
@@ -64,6 +66,10 @@ struct Pull {
     awaited: BTreeMap<MemberId, u64>,
     /// How many of the requested versions have yet to arrive.
     requested: usize,
+    /// The versions of the last round of requests.
+    last_round: Vec<KeyVersion>,
+    /// The writer that last answered over a stream, and when.
+    streamed: Option<(MemberId, Mono)>,
     /// The number of rounds of requests since the last progress.
     tries: u32,
     /// Whether a request went unanswered. Later ones go to the coordinator too, in case the writer stays silent.
@@ -138,6 +144,14 @@ impl Pull {
         }
     }
 
+    /// Whether many versions are missing, and their writer is sending them over a stream. Its answers are then
+    /// queued, not lost, and repeated requests would only crowd the link.
+    fn is_streaming_from(&self, cx: &PullContext<'_>, writer: MemberId) -> bool {
+        self.missing.len() > WANTED_WRITES_MAX
+            && cx.member_table.is_alive(writer)
+            && self.streamed.is_some_and(|(from, at)| from == writer && cx.now < at + STREAM_PAUSE_MAX)
+    }
+
     /// Requests missing versions from their writers, or else from any member.
     fn request_versions(&mut self, cx: &mut PullContext<'_>, log: LogId) {
         let mut wanted = BTreeMap::<MemberId, Vec<KeyVersion>>::new();
@@ -145,9 +159,16 @@ impl Pull {
         for (&key_hash, &(version, writer)) in self.missing.iter().take(WANTED_WRITES_MAX) {
             wanted.entry(writer).or_default().push(KeyVersion { key_hash, version });
         }
-        for (writer, versions) in wanted {
+        let last_round =
+            std::mem::replace(&mut self.last_round, wanted.values().flatten().copied().collect());
+        for (writer, mut versions) in wanted {
             let mut sources = BTreeSet::from([writer]);
-            if self.has_retried || !cx.member_table.is_alive(writer) {
+            if self.is_streaming_from(cx, writer) {
+                versions.retain(|version| !last_round.contains(version));
+                if versions.is_empty() {
+                    continue;
+                }
+            } else if self.has_retried || !cx.member_table.is_alive(writer) {
                 sources.extend(cx.member_table.pick_alive(cx.rng, 1, &[writer]));
                 sources.extend(cx.coordinator.into_iter().chain([log.owner]));
             }
@@ -254,6 +275,16 @@ impl Pulls {
     pub fn handle_entry(&mut self, now: Mono, key_hash: u64, version: Version) {
         if !self.running.is_empty() {
             self.stop_awaiting(now, key_hash, |wanted, _| wanted <= version);
+        }
+    }
+
+    /// Records that a peer has answered WRITES_WANT over a stream.
+    pub fn handle_streamed_answer(&mut self, now: Mono, from: MemberId) {
+        let is_next_writer =
+            |pull: &Pull| pull.missing.values().next().is_some_and(|(_, writer)| *writer == from);
+        for log in self.running_logs(is_next_writer) {
+            let Some(pull) = self.running.get_mut(&log) else { continue };
+            pull.streamed = Some((from, now));
         }
     }
 
