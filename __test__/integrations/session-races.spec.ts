@@ -5,6 +5,7 @@ import type { Cluster } from '../../ts/index.js'
 import { type Sessions, sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { hostOf } from '../../ts/state/state.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { gate } from '../support/gate.js'
 import { slowClock } from '../support/slow-clock.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
@@ -126,6 +127,58 @@ test("a blocked renewer's replica confirms a write only once it has that write",
   for (const server of servers) t.is(cartOn(server, 'session 0'), 'book')
 })
 
+type Change = (server: Sessions) => Promise<unknown>
+
+/**
+ * Makes two concurrent changes that only the replicas can confirm. Each server goes on from its first confirmation
+ * before it hears from the other, and that of `lower` does so last. Resolves when `higher` has.
+ */
+async function raceConfirmations(t: ExecutionContext, higher: Change, lower: Change): Promise<Sessions[]> {
+  const { tc, clusters, servers } = await start(t)
+  for (const cluster of clusters) spaceOf(cluster).request = () => new Promise(() => {})
+  const [confirmed, first, second] = [gate(), gate(), gate()]
+  const { durability } = hostOf(clusters[0].state)
+  const acknowledgements = durability.acknowledgements.bind(durability)
+  durability.acknowledgements = async (...args) => {
+    const result = await acknowledgements(...args)
+    confirmed.open()
+    return first.opened.then(() => result)
+  }
+  hostOf(clusters[1].state).durability.acknowledgements = () =>
+    second.opened.then(() => ({ count: 2, of: 2, missing: [] }))
+
+  tc.isolate(1)
+  const done = higher(servers[0])
+  await sleep(3)
+  void lower(servers[1])
+  tc.heal()
+  await confirmed.opened
+  await tc.converged({ timeoutMs: 60_000 })
+  tc.isolate(1)
+  first.open()
+  await sleep(3)
+  second.open()
+  await sleep(3)
+  tc.heal()
+  await done
+  return servers
+}
+
+for (const [change, maxAgeMs] of [
+  ['a renewal', HOUR_MS],
+  ['a changed cookie', 24 * HOUR_MS],
+] as const) {
+  test(`${change} that waits for the replicas does not confirm a concurrent write`, async (t) => {
+    const session = { cookie: cookie(maxAgeMs, maxAgeMs), cart: 'empty' }
+    const servers = await raceConfirmations(
+      t,
+      (writer) => writer.set('session 0', withCart('book'), HOUR_MS, PATIENT_MS),
+      (other) => other[maxAgeMs === HOUR_MS ? 'set' : 'touch']('session 0', session, HOUR_MS, PATIENT_MS),
+    )
+    for (const server of servers) t.is(cartOn(server, 'session 0'), 'book')
+  })
+}
+
 test('saving unchanged content undoes no concurrent write, although a slow clock shortens its expiry', async (t) => {
   const { tc, servers } = await start(t)
   const [writer, renewer] = servers
@@ -204,6 +257,16 @@ test('a change that races with regenerate() does not bring back the old ID, or e
   tc.heal()
   await tc.converged({ timeoutMs: 60_000 })
   await untilStored('new')
+})
+
+test('a change that waits for the replicas does not confirm a concurrent regenerate()', async (t) => {
+  const sid = 'session 0'
+  const servers = await raceConfirmations(
+    t,
+    (a) => regenerate(a, sid, 'new'),
+    (b) => b.compareAndSet(sid, sid, ofGeneration(sid, 'book'), HOUR_MS, PATIENT_MS),
+  )
+  for (const server of servers) t.is(generationOn(server, sid), 'new')
 })
 
 test('of two concurrent calls of regenerate(), all servers keep the same one, which succeeds', async (t) => {

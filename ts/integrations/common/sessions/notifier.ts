@@ -1,6 +1,7 @@
 // A server with a blocked event loop cannot acknowledge a change, but its native thread can confirm that the
 // replica has it. Some changes still wait for the event loop: any change while replication lags, a change
-// after a write by a server whose clock is ahead, `clear`, and the destruction of an unknown ID.
+// after a write by a server whose clock is ahead, a changed cookie of an older session, `clear`, and the
+// destruction of an unknown ID.
 //
 // These changes skip a server once it reports the block. When it resumes, its session calls wait until its
 // peers have acknowledged that, and until it has read the changes that have arrived.
