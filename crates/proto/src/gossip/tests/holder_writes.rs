@@ -592,3 +592,49 @@ fn slow_a_thousand_locks_of_a_busy_holder_share_one_list_which_expires() {
     }
     assert_eq!(rows(&world), 0);
 }
+
+#[test]
+fn slow_a_stalled_fetch_keeps_its_missing_writes_when_the_writer_releases_more() {
+    // Many writes refer to the writer's log, and many releases leave a gap in the log of the lock.
+    for (releases, count) in [(1, 20), (20, 1)] {
+        let mut world = cluster_with(3, Style::Pull, |_, _| ());
+        world.frame_delay = ms(3_600_000);
+        with_lock(&mut world, 1, |world| write(world, 1, 20, 1, 2_000));
+        for round in 0..4 {
+            let refused = request(&mut world, 2, LOCK);
+            assert_eq!(await_answer(&mut world, 2, refused), Some(LockRefusal::MissingWrites), "{round}");
+            world.pass(ms(3_000));
+            for release in 0..releases {
+                with_lock(&mut world, 1, |world| {
+                    (0..count).for_each(|n| {
+                        let key = format!("small/{release}/{n}");
+                        world
+                            .command(1, |g, now| g.set(now, key.as_bytes(), vec![round].into(), None))
+                            .unwrap();
+                    });
+                });
+            }
+        }
+        world.frame_delay = ms(1);
+        expect_under_lock(&mut world, 2, 20, 1);
+    }
+}
+
+#[test]
+fn slow_a_fetch_keeps_a_missing_write_when_it_cannot_read_the_rows_of_a_later_release() {
+    let mut world = cluster_with(3, Style::Pull, |_, _| ());
+    world.frame_delay = ms(3_600_000);
+    with_lock(&mut world, 1, |world| write(world, 1, 1, 1, 2_000));
+    with_lock(&mut world, 1, |world| {
+        world.command(1, |g, now| (1..50).for_each(|n| _ = g.set(now, &[n], vec![1].into(), None).unwrap()));
+    });
+    // The coordinator gets the second release, but nobody gets the rows to which it refers.
+    world.cut.extend([(0, 1), (1, 2)]);
+    let refused = request(&mut world, 2, LOCK);
+    world.pass(ms(6_000));
+    release(&mut world, 2, refused);
+    world.cut.clear();
+    world.pass(ms(15_000));
+    let request = request(&mut world, 2, LOCK);
+    assert_eq!(await_answer(&mut world, 2, request), Some(LockRefusal::MissingWrites));
+}

@@ -16,7 +16,7 @@ pub use pulls::{LIVE_WRITER_TIMEOUT, PullContext, Pulls};
 
 /// How long grants list a write. A member that lacks it for longer was absent, and must catch up first (`S15`).
 const RETENTION: Duration = Duration::from_secs(15);
-/// A pull that lacks rows fails after this time without progress.
+/// A pull that lacks only rows fails after this time without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Expired rows are freed this much later, so that one timer frees many.
 const TRIM_DELAY: Duration = Duration::from_secs(1);

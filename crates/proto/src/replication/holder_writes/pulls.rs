@@ -12,7 +12,7 @@ use crate::shared::wire::{KeyVersion, LogId, LogScope, Message, Required, WANTED
 use crate::tables::Timed;
 use crate::time::Mono;
 
-/// A pull that lacks only versions of live writers fails after this time without progress. Their rows expire, so
+/// A pull that lacks versions of live writers fails after this time without progress. Their rows expire, so
 /// only the pull remembers them.
 pub const LIVE_WRITER_TIMEOUT: Duration = Duration::from_secs(600);
 /// The least retry interval after [`STALL_TIMEOUT`].
@@ -350,10 +350,15 @@ impl Pulls {
     /// Sends the next requests of a pull, and returns when it is due again. `None` if it has completed or failed.
     fn step(&mut self, cx: &mut PullContext<'_>, log: LogId, pull: &mut Pull) -> Option<Mono> {
         pull.awaited.retain(|member, until| !self.has(LogId::own(*member), *until));
+        pull.drop_replaced(cx);
+        // A pull that fails forgets what it lacks, and the rows of those writes may have expired. It therefore
+        // outlasts unreadable rows while it lacks any version.
+        if !pull.missing.is_empty() {
+            pull.awaited.iter().for_each(|(member, until)| self.begin(cx.now, LogId::own(*member), *until));
+        }
         if !pull.awaited.keys().all(|member| self.is_running(LogId::own(*member))) {
             return None;
         }
-        pull.drop_replaced(cx);
         if pull.tries > DOUBLINGS_MAX {
             pull.abandon_lost_writes(cx, log);
         }
@@ -364,7 +369,8 @@ impl Pulls {
             self.record_complete(cx.now, log, pull.listed);
             return None;
         }
-        if pull.has_waited(cx, if pull.listed < pull.until { STALL_TIMEOUT } else { LIVE_WRITER_TIMEOUT }) {
+        let lacks_only_rows = pull.missing.is_empty() && pull.awaited.is_empty();
+        if pull.has_waited(cx, if lacks_only_rows { STALL_TIMEOUT } else { LIVE_WRITER_TIMEOUT }) {
             return None;
         }
         if pull.tries > 0 && !pull.has_retried {
