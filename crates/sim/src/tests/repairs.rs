@@ -234,3 +234,23 @@ fn a_far_repair_of_new_keys_needs_few_round_trips_although_it_lists_them_twice()
     println!("{round_trips} round trips");
     assert!(round_trips <= 32.0, "{round_trips}");
 }
+
+#[test]
+fn requests_for_overwritten_large_values_do_not_block_later_ones() {
+    let mut world = World::new(7, 2, Config::lan());
+    world.checker.audit_every_steps(20_000);
+    world.start_whole(2);
+    for value in [1, 2] {
+        (0..2_000).for_each(|number| world.write(0, &format!("key/{number}"), [value; 2_000]));
+        world.run(SECOND * 20);
+        world.network.partition(|host| host as u32);
+    }
+    // The writer cannot tell that the other member's versions are older. They are gone before it has fetched them.
+    (0..2).for_each(|host| world.network.limit_downlink(host, 100_000.0));
+    world.network.heal();
+    assert!(world.run_until(SECOND * 300, SECOND, is_whole).is_some());
+    world.run(SECOND * 30);
+    world.write(1, "later", [3; 2_000]);
+    world.run(SECOND);
+    assert!(world.get(0, "later").is_some());
+}

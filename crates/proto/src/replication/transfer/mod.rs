@@ -67,6 +67,8 @@ pub enum TransferAction {
     /// Announce to peers a large record that has started to arrive, because this member can forward its parts
     /// before it is complete (`R6`).
     Began { id: RumorId },
+    /// Tell a peer that this member no longer has a record that it has announced.
+    Missing { to: MemberId, id: RumorId },
     /// No peer delivered this large record, so it is left to anti-entropy.
     GaveUp { id: RumorId },
     /// Some large records could not be fetched, because all peers that announced them are gone. Anti-entropy

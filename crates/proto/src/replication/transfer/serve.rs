@@ -316,6 +316,10 @@ impl Transfer {
                 }
                 let Some((hop, record)) = known.or_else(|| source.probable_successor(id)) else {
                     self.metrics.busy_sent += 1;
+                    // BUSY on the stream makes the peer retry for minutes, which helps only if the record may still come.
+                    if let Some(to) = s.peer.filter(|_| !self.wants.contains_key(&id)) {
+                        self.actions.push_back(TransferAction::Missing { to, id });
+                    }
                     return Some(busy);
                 };
                 // Send all entries with this ID, because the requester cannot specify which one it lacks.

@@ -131,6 +131,17 @@ impl Transfer {
         }
     }
 
+    /// Handles a peer's report that it no longer has a record. If no other peer has announced that record, it is
+    /// abandoned, because it would keep a place from the records that exist.
+    pub fn handle_missing(&mut self, now: Now, from: MemberId, id: RumorId, member_table: &MemberTable) {
+        let Some(want) = self.wants.get_mut(&id) else { return };
+        want.announcers.retain(|announcer| *announcer != from);
+        if want.announcers.is_empty() {
+            self.abandon(id);
+            self.start_due_fetches(now.mono, member_table);
+        }
+    }
+
     /// Whether records that the peer `id` announced during anti-entropy are still missing (`S5`).
     pub fn awaits_repair_records_from(&self, id: MemberId) -> bool {
         self.wants.values().any(|want| want.repair && want.announcers.contains(&id))

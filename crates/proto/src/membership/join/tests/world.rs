@@ -544,6 +544,7 @@ impl World {
                     p.join.handle_pull_failed(now, tree, busy)
                 }
                 transfer::TransferAction::Began { .. }
+                | transfer::TransferAction::Missing { .. }
                 | transfer::TransferAction::GaveUp { .. }
                 | transfer::TransferAction::SourcesGone
                 | transfer::TransferAction::SendBulk { .. }

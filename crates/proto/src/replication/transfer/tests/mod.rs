@@ -840,6 +840,24 @@ fn record_stays_outstanding_for_a_session_despite_other_announcers() {
 }
 
 #[test]
+fn a_record_that_one_announcer_no_longer_has_is_fetched_from_another() {
+    let mut a = TestMember::new(1, 4);
+    let id = a.member_table.hasher().entry_rumor(&entry(1, 10_000));
+    for peer in [2, 3] {
+        a.transfer.handle_announced(at(0), MemberId(peer), id, true, &a.member_table);
+    }
+    let [(stream, _)] = opened(&a.polled(0))[..] else { panic!("one request") };
+    for peer in [2, 4] {
+        a.transfer.handle_missing(at(1), MemberId(peer), id, &a.member_table);
+    }
+    a.closed(1, stream);
+    a.timeout(2_000);
+    assert_eq!(opened(&a.polled(2_000))[0].1, address(3));
+    a.transfer.handle_missing(at(2_001), MemberId(3), id, &a.member_table);
+    assert_eq!(a.polled(2_001), [TransferAction::GaveUp { id }]);
+}
+
+#[test]
 fn records_are_abandoned_when_all_their_announcers_are_gone() {
     let mut a = TestMember::new(1, 3);
     let max = Config::lan().limits.wants_max;
