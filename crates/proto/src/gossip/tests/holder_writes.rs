@@ -281,6 +281,21 @@ fn slow_a_fetch_over_a_stream_continues_if_its_requests_to_the_writer_are_lost()
 }
 
 #[test]
+fn a_fetch_begins_with_the_keys_that_anti_entropy_repairs_last() {
+    let mut world = cluster();
+    world.frame_delay = ms(50);
+    with_lock(&mut world, 1, |world| write(world, 1, 100, 1, 2_000));
+    request(&mut world, 2, LOCK);
+    while streamed_answers(&world, 2) == 0 {
+        world.pass(ms(1));
+    }
+    let hasher = world.hosts[2].gossip.hasher();
+    let mut keys = Vec::from_iter((0..100).map(|n| format!("k{n}")));
+    keys.sort_by_key(|key| hasher.key_hash(key.as_bytes()));
+    assert!(world.command(2, |g, now| g.value(now, keys[99].as_bytes()).is_some()));
+}
+
+#[test]
 fn a_large_write_does_not_wait_for_a_lost_host_that_announced_it() {
     let mut world = cluster();
     // This opens the stream from 2 to 4.

@@ -156,7 +156,8 @@ impl Pull {
     fn request_versions(&mut self, cx: &mut PullContext<'_>, log: LogId) {
         let mut wanted = BTreeMap::<MemberId, Vec<KeyVersion>>::new();
         self.requested = self.missing.len().min(WANTED_WRITES_MAX);
-        for (&key_hash, &(version, writer)) in self.missing.iter().take(WANTED_WRITES_MAX) {
+        // Anti-entropy starts with the lowest key hashes, and would fetch the same entries at the same time.
+        for (&key_hash, &(version, writer)) in self.missing.iter().rev().take(WANTED_WRITES_MAX) {
             wanted.entry(writer).or_default().push(KeyVersion { key_hash, version });
         }
         let last_round =
@@ -180,10 +181,10 @@ impl Pull {
 
     /// Forgets the next versions to request if a local write has replaced them.
     fn drop_replaced(&mut self, cx: &PullContext<'_>) {
-        while let Some((&key_hash, &(version, _))) = self.missing.first_key_value()
+        while let Some((&key_hash, &(version, _))) = self.missing.last_key_value()
             && !(cx.lacks)(KeyVersion { key_hash, version })
         {
-            self.missing.pop_first();
+            self.missing.pop_last();
         }
     }
 }
@@ -281,7 +282,7 @@ impl Pulls {
     /// Records that a peer has answered WRITES_WANT over a stream.
     pub fn handle_streamed_answer(&mut self, now: Mono, from: MemberId) {
         let is_next_writer =
-            |pull: &Pull| pull.missing.values().next().is_some_and(|(_, writer)| *writer == from);
+            |pull: &Pull| pull.missing.values().next_back().is_some_and(|(_, writer)| *writer == from);
         for log in self.running_logs(is_next_writer) {
             let Some(pull) = self.running.get_mut(&log) else { continue };
             pull.streamed = Some((from, now));
