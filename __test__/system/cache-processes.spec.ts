@@ -26,11 +26,14 @@ test('real servers: one load for all, and one more for each death', async (t) =>
   if (b === undefined || c === undefined || d === undefined) return t.fail()
   const others = [a, b, c]
 
-  // A server is killed while all load: it has owned some of the keys, and loaded some.
-  await ask([...others, d], 'slow', 400)
+  // A server is killed while all load: it owns some of the keys, and is loading some.
+  await ask(others, 'slow', 400)
+  await d.call('slow', 240_000)
+  // It starts first, because the others could otherwise take every load.
+  const lost = get(d, keys.slice(0, 10)).catch(() => {})
+  await until(async () => (await loads([d])).some((count) => count > 0))
   const asked = others.map((one) => get(one))
-  const lost = get(d).catch(() => {})
-  await until(async () => !(await loads([d])).every((count) => count === 0))
+  await until(async () => (await loads(others)).some((count) => count > 0))
   await d.kill()
   for (const values of await Promise.all(asked)) t.true(values.every((value) => value === 1))
   await lost
