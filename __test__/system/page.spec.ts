@@ -629,8 +629,9 @@ test('the traffic includes messages, and the log explains each event in words', 
   await self.request('m1', 'echo', 'x'.repeat(900_000), PATIENT)
   await until(async () => (await totals())[1] > 500_000, { everyMs: 200 })
   const [sent, received] = await totals()
-  t.true(sent > 900_000 && received < 900_000, `${sent} B sent, ${received} B received`)
-  t.regex((await hearsay(['info'], { HEARSAY_HTTP: url })).stdout, /^sent +(9\d\d|1)[.\d]* [kM]B/m)
+  // After a stall, the request and its answer are sent more than once.
+  t.true(sent > 900_000 && received < sent * 0.6, `${sent} B sent, ${received} B received`)
+  t.regex((await hearsay(['info'], { HEARSAY_HTTP: url })).stdout, /^sent +(9\d\d[.\d]* kB|[.\d]+ MB)/m)
 
   const logged = Object.keys(EVENTS).filter((name) => !['problem', 'problemEnded', 'error'].includes(name))
   t.deepEqual(await page.evaluate(`${JSON.stringify(logged)}.filter((name) => !(name in TEXTS))`), [])
