@@ -631,7 +631,12 @@ test('the traffic includes messages, and the log explains each event in words', 
   const [sent, received] = await totals()
   // After a stall, the request and its answer are sent more than once.
   t.true(sent > 900_000 && received < sent * 0.6, `${sent} B sent, ${received} B received`)
-  t.regex((await hearsay(['info'], { HEARSAY_HTTP: url })).stdout, /^sent +(9\d\d[.\d]* kB|[.\d]+ MB)/m)
+  const { stdout } = await hearsay(['info'], { HEARSAY_HTTP: url })
+  const [, amount, unit] = /^sent +([.\d]+) ([kM])B/m.exec(stdout) ?? []
+  const printed = Number(amount) * (unit === 'M' ? 1e6 : 1e3)
+  t.true(printed >= 900_000, stdout)
+  // The command rounds, and the page shows the same total with its next sample.
+  await until(async () => Math.abs((await totals())[0] - printed) < 100_000, { everyMs: 200 })
 
   const logged = Object.keys(EVENTS).filter((name) => !['problem', 'problemEnded', 'error'].includes(name))
   t.deepEqual(await page.evaluate(`${JSON.stringify(logged)}.filter((name) => !(name in TEXTS))`), [])
