@@ -130,8 +130,8 @@ test("a blocked renewer's replica confirms a write only once it has that write",
 type Change = (server: Sessions) => Promise<unknown>
 
 /**
- * Makes two concurrent changes that only the replicas can confirm. Each server goes on from its first confirmation
- * before it hears from the other, and that of `lower` does so last. Resolves when `higher` has.
+ * Runs two concurrent changes without direct messages, so that only the replicas can confirm them. The first poll
+ * of each returns during a partition, and that of `lower` returns last. Resolves when `higher` has completed.
  */
 async function raceConfirmations(t: ExecutionContext, higher: Change, lower: Change): Promise<Sessions[]> {
   const { tc, clusters, servers } = await start(t)

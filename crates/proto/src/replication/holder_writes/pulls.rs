@@ -352,8 +352,8 @@ impl Pulls {
     fn step(&mut self, cx: &mut PullContext<'_>, log: LogId, pull: &mut Pull) -> Option<Mono> {
         pull.awaited.retain(|member, until| !self.has(LogId::own(*member), *until));
         pull.drop_replaced(cx);
-        // A pull that fails forgets what it lacks, and the rows of those writes may have expired. It therefore
-        // outlasts unreadable rows while it lacks any version.
+        // A failed pull forgets its missing versions, whose rows may have expired by the next grant. While any
+        // version is missing, it therefore keeps retrying the rows that it cannot read.
         if !pull.missing.is_empty() {
             pull.awaited.iter().for_each(|(member, until)| self.begin(cx.now, LogId::own(*member), *until));
         }

@@ -132,7 +132,7 @@ impl Transfer {
     }
 
     /// Handles a peer's report that it no longer has a record. If no other peer has announced that record, it is
-    /// abandoned, because it would keep a place from the records that exist.
+    /// abandoned, which frees its slot in `wants`.
     pub fn handle_missing(&mut self, now: Now, from: MemberId, id: RumorId, member_table: &MemberTable) {
         let Some(want) = self.wants.get_mut(&id) else { return };
         want.announcers.retain(|announcer| *announcer != from);
