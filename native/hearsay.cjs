@@ -103,7 +103,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-android-arm64/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -121,7 +121,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-android-arm-eabi/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -144,7 +144,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-win32-x64-gnu/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -162,7 +162,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-win32-x64-msvc/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -181,7 +181,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-win32-ia32-msvc/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -199,7 +199,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-win32-arm64-msvc/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -220,7 +220,7 @@ function requireNative() {
       if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
         const bindingPackageVersion = require('@hearsay-gossip/hearsay-darwin-universal/package.json').version
         if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-          throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+          throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
         }
       }
       return binding
@@ -238,7 +238,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-darwin-x64/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -256,7 +256,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-darwin-arm64/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -278,7 +278,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-freebsd-x64/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -296,7 +296,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-freebsd-arm64/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -314,7 +314,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-freebsd-ppc64/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -337,7 +337,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-x64-musl/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -355,7 +355,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-x64-gnu/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -375,7 +375,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-arm64-musl/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -393,7 +393,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-arm64-gnu/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -413,7 +413,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-arm-musleabihf/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -431,7 +431,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-arm-gnueabihf/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -451,7 +451,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-loong64-musl/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -469,7 +469,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-loong64-gnu/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -489,7 +489,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-riscv64-musl/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -507,7 +507,7 @@ function requireNative() {
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-riscv64-gnu/package.json').version
             if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-              throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+              throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
           return binding
@@ -526,7 +526,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-ppc64-gnu/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -544,7 +544,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-s390x-gnu/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -566,7 +566,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-openharmony-arm64/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -584,7 +584,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-openharmony-x64/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -602,7 +602,7 @@ function requireNative() {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-openharmony-arm/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`Native binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         return binding
@@ -745,7 +745,7 @@ if (!nativeBinding || forceWasi) {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-wasm32-wasi/package.json').version
           if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
-            throw new Error(`WASI binding package version mismatch, expected 0.3.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
+            throw new Error(`WASI binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
         wasiBinding = require('@hearsay-gossip/hearsay-wasm32-wasi')

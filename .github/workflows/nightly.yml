@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  PREVIOUS_RELEASE: ae346f84cffd53cb7abdaab4580edd9dc34b0e01
+  PREVIOUS_RELEASE: 647b9b280435eab160a3c8cb9a6fc81e63689f2c
 
 jobs:
   advisories:

@@ -4,8 +4,8 @@ WORKDIR /app
 # <install>
 # hearsay is not on npm yet: put the packed file here. It needs a binary for this image, which a build on
 # macOS or Windows lacks: see docs/production/toolchains.md#building-for-a-container.
-COPY hearsay-0.3.0.tgz ./
-RUN npm install --no-audit --no-fund express@5 ./hearsay-0.3.0.tgz
+COPY hearsay-0.4.0.tgz ./
+RUN npm install --no-audit --no-fund express@5 ./hearsay-0.4.0.tgz
 # </install>
 # Fails the build, rather than the deployment, if the binary does not load in this image.
 RUN node -e "new (require('hearsay').MerkleTree)()"

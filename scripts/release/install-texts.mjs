@@ -14,12 +14,12 @@ const SPECIFIER = name === 'hearsay' ? name : `hearsay@npm:${name}`
 const NEEDS = 'Node.js 26 or later on Linux, macOS or Windows'
 
 const BUILD = shellBlock(
-  ['npm run setup', 'npm run pack', 'cd ../my-app && npm install ../hearsay/hearsay-0.3.0.tgz'].join('\n'),
+  ['npm run setup', 'npm run pack', 'cd ../my-app && npm install ../hearsay/hearsay-0.4.0.tgz'].join('\n'),
 )
 
 const RELEASES = {
   before: 'No version is on npm yet, so releases are commits that you build yourself.',
-  after: `Releases are published on npm as \`${name}\`. Those before 0.3.0 are commits of the repository.`,
+  after: `Releases are published on npm as \`${name}\`. Those before 0.4.0 are commits of the repository.`,
 }
 
 /** For each file the texts for the time before and after the first release. */
@@ -43,8 +43,8 @@ ${BUILD}`,
   'examples/deployment/Dockerfile': {
     before: `# hearsay is not on npm yet: put the packed file here. It needs a binary for this image, which a build on
 # macOS or Windows lacks: see docs/production/toolchains.md#building-for-a-container.
-COPY hearsay-0.3.0.tgz ./
-RUN npm install --no-audit --no-fund express@5 ./hearsay-0.3.0.tgz`,
+COPY hearsay-0.4.0.tgz ./
+RUN npm install --no-audit --no-fund express@5 ./hearsay-0.4.0.tgz`,
     after: `RUN npm install --no-audit --no-fund express@5 ${SPECIFIER}`,
   },
 }
