@@ -40,15 +40,35 @@ export function isServingRequest({ destroyed, parser, _httpMessage, bytesWritten
   return !destroyed && Boolean(parser) && (Boolean(_httpMessage) || bytesWritten === 0)
 }
 
+/** The list in which Node.js keeps the parsers of a server's HTTP/1 connections. */
+interface HttpConnections {
+  all?(): unknown[]
+  idle?(): { socket?: ServerSocket }[]
+}
+
+function httpConnectionsOf(server: object): HttpConnections | undefined {
+  const name = Object.getOwnPropertySymbols(server).find((at) => at.description === 'http.server.connections')
+  return name && Reflect.get(server, name)
+}
+
 /**
  * Whether all of a server's HTTP/1 connections have closed. Upgraded connections, such as WebSockets, do
  * not count. Always false if this version of Node.js does not expose the server's connections.
  */
 export function hasNoHttpConnections(server: Server): boolean {
-  const name = Object.getOwnPropertySymbols(server).find((at) => at.description === 'http.server.connections')
-  if (name === undefined) return false
-  const { [name]: http } = server as unknown as Record<symbol, { all?: () => unknown[] } | undefined>
-  return http?.all?.().length === 0
+  return httpConnectionsOf(server)?.all?.().length === 0
+}
+
+/**
+ * Node.js counts a connection as idle once `end` was called on its response, and would destroy it with unsent
+ * data. The method itself is replaced, because `close`, Fastify and Socket.IO call it too.
+ */
+export function spareUnsentResponses(server: { closeIdleConnections?(): void }): void {
+  const connections = httpConnectionsOf(server)
+  if (connections?.idle === undefined) return
+  server.closeIdleConnections = () => {
+    for (const { socket } of connections.idle?.() ?? []) if (!socket?._httpMessage) socket?.destroy()
+  }
 }
 
 /**

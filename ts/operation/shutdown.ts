@@ -12,7 +12,13 @@ import { internalsOf } from '../internals.js'
 import { isLoopback } from '../options/check.js'
 import { packageScriptName } from '../options/environment.js'
 import { isManagedWorker } from '../options/workers.js'
-import { destroyConnections, hasNoHttpConnections, isServingRequest, socketsOf } from './connections.js'
+import {
+  destroyConnections,
+  hasNoHttpConnections,
+  isServingRequest,
+  socketsOf,
+  spareUnsentResponses,
+} from './connections.js'
 import { http2SessionsOf } from './http2-sessions.js'
 import { dockerJobTimeoutMs, finishLeaders, stepDownBesideJobs, stepDownHalfway } from './job-drain.js'
 import type { OperatedCluster } from './operated.js'
@@ -272,6 +278,7 @@ export function shutDown(
   const end = async (): Promise<void> => {
     announceDraining(cluster)
     for (const closable of server) disableKeepAlive(closable)
+    for (const closable of server) spareUnsentResponses(closable)
     await sleep(delayMs)
     const startedAt = performance.now()
     const deadline = startedAt + timeoutMs
