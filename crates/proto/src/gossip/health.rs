@@ -35,8 +35,6 @@ pub struct HealthSignals {
     pub stamps_ahead: Duration,
     /// Whether this member is ready for traffic; see [`Gossip::may_serve`].
     pub joined: bool,
-    /// Whether this member serves old values because its clock is behind, so that it must get no traffic.
-    pub has_slow_clock: bool,
     /// How long ago the host should have called [`Gossip::handle_timeout`].
     pub late: Duration,
     /// How much later than usual this member detects a lost host because it is short of CPU (`D20`).
@@ -124,7 +122,6 @@ impl Gossip {
             lost: findings.lost.into_iter().chain(self.missing_seeds(now)).collect(),
             stamps_ahead: self.stamps_ahead(now),
             joined: self.may_serve(),
-            has_slow_clock: health.clocks.has_fallen_behind(),
             late: now.mono.since(self.wait_deadline.min(now.mono)),
             detection_delay: self.detector.detection_delay(),
             clocks: health.clocks.named_wrong_clocks(now.mono, &self.member_table),

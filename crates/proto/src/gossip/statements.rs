@@ -183,7 +183,6 @@ impl Gossip {
 
     /// Tells the user that peers have treated this member as gone, and so have taken over its work.
     pub(super) fn report_own_death(&mut self, now: Now) {
-        self.health.clocks.handle_own_death(now.mono);
         if self.health.heal.take_death_report(now.mono, self.config.detector.patience) {
             self.emit(Event::DeclaredDead(self.member_table.me()));
         }

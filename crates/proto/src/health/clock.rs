@@ -31,10 +31,6 @@ pub const CLOCK_SEND_INTERVAL: Duration = Duration::from_secs(10);
 /// start, the readings of some peers are still missing.
 const NO_MAJORITY_DELAY: Duration = Duration::from_secs(10);
 
-/// Processes that start together on one machine agree with each other before they meet the cluster. Agreement that is
-/// younger than this proves nothing against the clock of a new peer.
-const AGREEMENT_PROOF_DELAY: Duration = Duration::from_secs(60);
-
 /// A peer's clock reading expires after this multiple of the interval at which readings arrive.
 const READING_TTL_INTERVALS: u32 = 3;
 
@@ -108,9 +104,6 @@ pub struct Clocks {
     /// How far this member's clock is ahead of the majority's, in milliseconds.
     off_ms: i64,
     state: ClockState,
-    /// When this member's clock first agreed with a majority, unless it may have fallen behind since. While this is
-    /// set, a majority that is ahead has moved away from the right time.
-    trusted_since: Option<Mono>,
     /// Whether the user has been notified that this member's clock is wrong.
     is_reported: bool,
 }
@@ -125,7 +118,6 @@ impl Default for Clocks {
             far_clocks,
             off_ms: 0,
             state: ClockState::default(),
-            trusted_since: None,
             is_reported: false,
         }
     }
@@ -178,20 +170,6 @@ impl Clocks {
         self.state == ClockState::Wrong && self.off_ms > 0
     }
 
-    /// Whether this member rejects the writes of a majority, and has no evidence that their clocks are the wrong ones.
-    pub fn has_fallen_behind(&self) -> bool {
-        self.state == ClockState::Wrong && self.is_behind() && self.trusted_since.is_none()
-    }
-
-    /// Records that peers have declared this member dead. A frozen virtual machine loses time without any jump of
-    /// its own clocks, so the earlier readings no longer prove anything.
-    pub fn handle_own_death(&mut self, now: Mono) {
-        if self.trusted_since.take().is_some() {
-            self.peers.clear();
-            self.compare_clocks(now);
-        }
-    }
-
     /// The name, length and limit of the table of clocks.
     pub(super) fn size(&self) -> (&'static str, usize, usize) {
         ("clocks", self.peers.len(), PEER_CLOCKS_MAX)
@@ -225,12 +203,6 @@ impl Clocks {
             ClockState::Unclear(since) => ClockState::Unclear(since),
             _ => ClockState::Unclear(now),
         };
-        match self.state {
-            ClockState::Right if !self.peers.is_empty() => _ = self.trusted_since.get_or_insert(now),
-            // The offset has grown gradually, and a majority does not drift in step.
-            ClockState::Wrong if !self.is_behind() && self.off_ms < 0 => self.trusted_since = None,
-            _ => {}
-        }
     }
 
     /// Detects a jump of this member's wall clock, and shifts all peer offsets by it without waiting for new
@@ -241,9 +213,6 @@ impl Clocks {
         let jump_ms = (now.wall.0 as i64).saturating_sub(expected as i64);
         if jump_ms.unsigned_abs() >= OFFSET_CHANGE_MIN_MS {
             *since = now;
-            if jump_ms < -(AGREEING_OFFSET_MAX_MS as i64) {
-                self.trusted_since = None;
-            }
             self.peers.values_mut().for_each(|peer| peer.off_ms = peer.off_ms.saturating_add(jump_ms));
             self.compare_clocks(now.mono);
         }
@@ -262,9 +231,6 @@ impl Clocks {
             }
             peer.off_ms = off_ms;
         } else {
-            if off_ms < -(WRONG_OFFSET_MS as i64) {
-                self.trusted_since.take_if(|since| now < *since + AGREEMENT_PROOF_DELAY);
-            }
             make_room(&mut self.peers, &from, PEER_CLOCKS_MAX, |peer| peer.received_at);
             self.peers.insert(from, PeerClock { received_at: now, off_ms });
         }
@@ -415,26 +381,6 @@ mod tests {
         assert_eq!(clock.wrong_clocks(Mono(1)), [ClockOff::Own(60_000)]);
         clock.adjust_for_clock_jump(at(4_000, 503_000));
         assert_eq!(clock.wrong_clocks(Mono(1)), []);
-    }
-
-    #[test]
-    fn clock_has_fallen_behind_unless_the_majority_has_left_an_agreement() {
-        let after = |readings: &[(u64, u64, i64)]| {
-            let mut clocks = Clocks::default();
-            for &(second, id, off_ms) in readings {
-                clocks.record(Mono(0) + Duration::from_secs(second), MemberId(id), off_ms, READING_TTL);
-            }
-            clocks.has_fallen_behind()
-        };
-        let far = -60_000;
-        assert!(after(&[(0, 1, far), (0, 2, far)]), "a start with a slow clock");
-        assert!(after(&[(0, 1, 0), (1, 2, far), (1, 3, far), (1, 4, far)]), "beside another slow process");
-        let drift = [0, -4_000, -8_000, -12_000].map(|off_ms| [(0, 1, off_ms), (0, 2, off_ms)]);
-        assert!(after(drift.as_flattened()), "a drift");
-        assert!(!after(&[(0, 1, far)]), "no majority");
-        assert!(!after(&[(0, 1, -far), (0, 2, -far)]), "a fast clock rejects no writes");
-        assert!(!after(&[(0, 1, 0), (0, 2, 0), (1, 1, far), (1, 2, far)]), "the others have jumped");
-        assert!(!after(&[(0, 1, 0), (90, 2, far), (90, 3, far)]), "a rollout onto hosts with fast clocks");
     }
 
     #[test]

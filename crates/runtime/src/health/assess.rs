@@ -58,8 +58,7 @@ pub(super) fn assess(
     if is_last_member {
         findings.retain(|found| !matches!(found.code, "seed-silent" | "seed-unresolved" | "seed-loops"));
     }
-    let joined = signals.joined && !signals.has_slow_clock;
-    let health = Health { live: signals.late <= DRIVER_STUCK_THRESHOLD, joined, findings };
+    let health = Health { live: signals.late <= DRIVER_STUCK_THRESHOLD, joined: signals.joined, findings };
     Ok((health, Observations { signals, unjoinable }))
 }
 

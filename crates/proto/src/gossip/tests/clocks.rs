@@ -173,10 +173,6 @@ fn set_and_spread(world: &mut World, host: usize, key: &str) -> u64 {
     })
 }
 
-fn have_slow_clocks(world: &World) -> [bool; 3] {
-    [0, 1, 2].map(|host| world.hosts[host].gossip.health_signals(world.now_of(host)).has_slow_clock)
-}
-
 #[test]
 fn write_of_a_slow_clock_is_confirmed_only_if_no_earlier_write_outranks_it() {
     // At 15 s, the slow member accepts the earlier write while it waits.
@@ -219,32 +215,12 @@ fn fast_clock_of_one_member_does_not_fail_the_overwritten_writes_of_the_others()
 }
 
 #[test]
-fn member_whose_clock_jumps_back_gets_no_traffic_and_does_not_blame_its_timestamps() {
+fn member_whose_clock_jumps_back_does_not_blame_its_timestamps() {
     let mut world = agreeing_members();
     world.command(2, |g, now| g.set(now, b"k", value("1"), None)).unwrap();
     world.hosts[2].ahead_ms -= 60_000;
     for _ in 0..15 {
         assert_eq!(world.hosts[2].gossip.stamps_ahead(world.now_of(2)), Duration::ZERO);
         world.run(secs(1));
-    }
-    assert_eq!(have_slow_clocks(&world), [false, false, true]);
-    world.hosts[2].ahead_ms = HOUR_MS;
-    world.run(secs(15));
-    assert_eq!(have_slow_clocks(&world), [false; 3]);
-}
-
-#[test]
-fn member_keeps_its_traffic_if_the_other_clocks_jump_ahead_unless_it_was_absent() {
-    // A frozen virtual machine sees the same jump of all other clocks.
-    for was_absent in [false, true] {
-        let mut world = agreeing_members();
-        if was_absent {
-            world.isolate(2);
-            world.run(secs(12));
-            world.cut.clear();
-        }
-        world.hosts[..2].iter_mut().for_each(|host| host.ahead_ms += 600_000);
-        world.run(secs(40));
-        assert_eq!(have_slow_clocks(&world), [false, false, was_absent]);
     }
 }
