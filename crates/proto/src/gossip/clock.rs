@@ -45,6 +45,12 @@ impl Gossip {
         if clock.is_ahead(now.wall) { Stamp::at(now.wall) } else { clock }
     }
 
+    /// Moves the hybrid logical clock past `seen`, which came with a message, and returns the clock's newest stamp.
+    pub fn advance_clock(&mut self, seen: Stamp) -> Stamp {
+        self.store.clock.adopt(seen);
+        self.store.clock.newest()
+    }
+
     /// Occasionally sends this member's wall clock with a heartbeat acknowledgement. Heartbeats flow in only
     /// one direction, so their sender could not otherwise compare its clock with this member's.
     pub(crate) fn send_clock(&mut self, now: Now, to: MemberId) {

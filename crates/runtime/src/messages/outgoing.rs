@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hearsay_messages::{Chunk, Malformed, hello};
+use hearsay_messages::{Chunk, Frame, Malformed, clock, hello};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::messenger_interface::Peer;
+use hearsay_proto::time::Stamp;
 use hearsay_proto::wire::{HEADER_BYTES, Header};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -68,6 +69,8 @@ struct Writer {
     is_full: bool,
     /// Whether the kernel may be waiting for more frames before it transmits the last ones.
     is_corked: bool,
+    /// The last stamp that was sent on this stream.
+    sent_stamp: Stamp,
 }
 
 /// A message stream that this member opened to a peer.
@@ -108,6 +111,10 @@ impl Writer {
             if messenger.is_urgent() {
                 messages.tick_wanted.notify_one();
             }
+        }
+        let stamp = Stamp(messages.shared.newest_stamp.load(Ordering::Acquire));
+        if !frames.is_empty() && std::mem::replace(&mut self.sent_stamp, stamp) < stamp {
+            frames.insert(0, Frame { head: clock(stamp), chunk: None });
         }
         let header = messages.header(out.me);
         let has_chunks = frames.iter().any(|frame| frame.chunk.is_some());
@@ -311,8 +318,8 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     };
     let _open = OpenStreamGuard::new(&messages.shared);
     let me = MemberId(sealer.id);
-    let writer =
-        Writer { sealer, ready: VecDeque::new(), written_bytes: 0, is_full: false, is_corked: false };
+    let (ready, sent_stamp) = (VecDeque::new(), Stamp(0));
+    let writer = Writer { sealer, ready, written_bytes: 0, is_full: false, is_corked: false, sent_stamp };
     let (wake_task, closing) = (Notify::new(), AtomicBool::new(false));
     let out = Arc::new(OutgoingStream {
         to: peer.id,
