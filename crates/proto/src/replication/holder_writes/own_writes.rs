@@ -104,7 +104,12 @@ impl OwnWrites {
 
     /// The position of the newest released write, unless all of them have expired.
     pub fn released_until(&self) -> Option<u64> {
-        self.log.oldest().filter(|row| row.position <= self.released_until).map(|_| self.released_until)
+        Some(self.released_until).filter(|until| self.has_rows_until(*until))
+    }
+
+    /// Whether any row up to this position has not expired.
+    pub fn has_rows_until(&self, until: u64) -> bool {
+        self.log.oldest().is_some_and(|row| row.position <= until)
     }
 
     /// A release of all locks that refers to this log, up to `until`.

@@ -74,6 +74,8 @@ struct Pull {
     tries: u32,
     /// Whether a request went unanswered. Later ones go to the coordinator too, in case the writer stays silent.
     has_retried: bool,
+    /// Until then, a peer's report counts that it lacks a missing version too.
+    absent_until: Mono,
     progress_at: Mono,
     poll_at: Mono,
     long_poll_at: Mono,
@@ -218,6 +220,12 @@ impl Pulls {
         pulls.clone().any(Pull::is_oversized) && pulls.into_iter().all(is_at_end)
     }
 
+    /// Whether this log refers to a version that other members lack too.
+    pub fn do_peers_lack(&self, now: Mono, log: LogId) -> bool {
+        let writers = self.running.get(&log).into_iter().flat_map(|pull| pull.awaited.keys());
+        writers.filter_map(|id| self.running.get(&LogId::own(*id))).any(|pull| now < pull.absent_until)
+    }
+
     pub fn complete_until(&self, log: LogId) -> u64 {
         self.complete.get(&log).copied().unwrap_or(0)
     }
@@ -305,6 +313,10 @@ impl Pulls {
     /// Handles a peer's report that it lacks these versions. Those that it wrote itself have expired everywhere.
     pub fn handle_absent(&mut self, now: Mono, from: MemberId, versions: &[KeyVersion]) {
         for absent in versions {
+            for log in self.running_logs(|pull| pull.missing.contains_key(&absent.key_hash)) {
+                let Some(pull) = self.running.get_mut(&log) else { continue };
+                pull.absent_until = now + STALL_TIMEOUT;
+            }
             self.stop_awaiting(now, absent.key_hash, |version, writer| {
                 (version, writer) == (absent.version, from)
             });

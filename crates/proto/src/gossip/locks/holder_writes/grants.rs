@@ -42,9 +42,11 @@ pub(super) struct Lag {
 
 impl HolderWrites {
     /// The logs of an earlier grant of `lock` that this member is still fetching.
-    fn unfinished_logs(&self, lock: LogScope) -> NeededLogs {
+    fn unfinished_logs(&self, now: Mono, lock: LogScope) -> NeededLogs {
         let earlier = self.lags.get(&lock).into_iter().flat_map(|lag| &lag.logs);
-        let logs = earlier.map(|(log, until)| (*log, *until));
+        // A writer that cannot send its values must not block the locks that it has never held.
+        let logs = earlier.filter(|(log, _)| log.scope == lock || !self.pulls.do_peers_lack(now, **log));
+        let logs = logs.map(|(log, until)| (*log, *until));
         logs.filter(|(log, until)| self.pulls.is_running(*log) && !self.pulls.has(*log, *until)).collect()
     }
 
@@ -83,7 +85,7 @@ impl Gossip {
         let mut lists =
             if self.coordinates_holder_writes() { self.lists_for_own_grant(now, lock) } else { received };
         lists.retain(|list| !self.holder_writes.pulls.has(list.log, list.until));
-        let mut logs = self.holder_writes.unfinished_logs(lock);
+        let mut logs = self.holder_writes.unfinished_logs(now.mono, lock);
         let wait = self.wait_for_writes(now, lock, !logs.is_empty());
         logs.extend(lists.iter().map(|list| (list.log, list.until)));
         let grant = WithheldGrant { token, lock, logs, granted_at: now.mono };

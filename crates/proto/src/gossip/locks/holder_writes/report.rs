@@ -85,7 +85,7 @@ impl Gossip {
         else {
             return;
         };
-        if self.holder_writes.own.released_until().is_none() {
+        if !self.holder_writes.own.has_rows_until(pending.report.until) {
             return;
         }
         let wait = self.detector.response_wait(self.holder_writes.coordinator);
