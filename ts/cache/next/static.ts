@@ -4,7 +4,7 @@ import type { Cluster } from '../../cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { HearsayError, messageOf } from '../../common/errors.js'
 import { checkVersion, HOSTS } from '../../common/supported.js'
-import { performance } from '../../common/timers.js'
+import { epochMs, performance } from '../../common/timers.js'
 import { isNextBuild } from '../../first-use.js'
 import { limitReporterOf } from '../../internals.js'
 import {
@@ -232,7 +232,9 @@ export function dated(
     override async revalidateTag(tags: string | string[], durations?: Durations, at?: number): Promise<void> {
       for (const tag of [tags].flat()) revalidated.set(tag, performance.now())
       if (at === undefined || manifest === undefined) return super.revalidateTag(tags, durations)
-      const later = (one: number | undefined, other: number): number => Math.max(one ?? 0, other)
+      // The time of an earlier file says nothing of its data: it may be a copy, or built from the cache of a build.
+      const startedAt = epochMs() - performance.now()
+      const later = (one: number | undefined, other: number): number => Math.max(one ?? 0, other, startedAt)
       for (const tag of [tags].flat()) {
         const dates = manifest.get(tag) ?? {}
         const next: Dates = { ...dates }
