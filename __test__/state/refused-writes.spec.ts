@@ -52,9 +52,6 @@ test('the first member confirms writes while its seeds are down, and they reach 
 /** Runs a process whose only seed is down. `write` starts a member and confirms a write. */
 async function runWithoutSeed(script: string) {
   return child(`
-    delete process.env.NODE_ENV
-    delete process.env.npm_lifecycle_event
-    delete process.env.NODE_RUN_SCRIPT_NAME
     const seeds = ['${await freeAddress()}']
     async function write(options) {
       const cluster = await Cluster.start({ seeds, joinTimeoutMs: 100, ...options })
@@ -102,55 +99,39 @@ test('a script whose seed function fails succeeds once it has a peer, as does on
   t.deepEqual({ code, stdout }, { code: 0, stdout: 'left\n'.repeat(2) }, stderr)
 })
 
-test('a leave without a seed succeeds in a service that handles only the signal of nodemon', async (t) => {
+test('a leave without a seed fails whatever the environment and the signal handlers', async (t) => {
   const { stdout, stderr } = await runWithoutSeed(`
-    process.once('SIGUSR2', () => {})
+    process.env.NODE_ENV = 'development'
+    process.once('SIGTERM', () => {})
     await leave(await write())`)
-  t.is(stdout, 'left\n', stderr)
+  t.is(stdout, 'ERR_HEARSAY_SEED\n', stderr)
 })
 
-test('a leave without a seed succeeds if it loses no confirmed write, or belongs to a service or a test', async (t) => {
+test('a shutdown without a seed succeeds, as does a leave that loses no confirmed write', async (t) => {
   const { code, stdout, stderr } = await runWithoutSeed(`
     import { mkdtempSync, rmSync } from 'node:fs'
     import { tmpdir } from 'node:os'
     const path = mkdtempSync(tmpdir() + '/hearsay-test-')
-    const [stored, shutDown, tested, joined, served] = await Promise.all(
-      [{ storage: { path } }, {}, {}, {}, {}].map((options) => write({ logger: {}, ...options })),
+    const [stored, shutDown, joined] = await Promise.all(
+      [{ storage: { path } }, {}, {}].map((options) => write({ logger: {}, ...options })),
     )
     await leave(stored)
     rmSync(path, { recursive: true })
     await shutDown.shutdown({ delayMs: 0 })
-    process.env.NODE_ENV = 'test'
-    await leave(tested)
-    delete process.env.NODE_ENV
     const peer = await Cluster.start({ logger: {} })
     await joined.join([peer.self.address])
     await joined.ready({ members: 2, timeoutMs: 60_000 })
     await leave(joined)
-    await peer.stop()
-    process.once('SIGTERM', () => leave(served)).emit('SIGTERM')`)
-  t.deepEqual({ code, stdout }, { code: 0, stdout: 'left\n'.repeat(4) }, stderr)
+    await peer.stop()`)
+  t.deepEqual({ code, stdout }, { code: 0, stdout: 'left\n'.repeat(2) }, stderr)
 })
 
-test('a leave without a seed succeeds in tests, reloads and cluster workers that set no NODE_ENV', async (t) => {
-  const { stdout, stderr } = await runWithoutSeed(`
-    import nodeCluster from 'node:cluster'
-    const signs = {
-      mocha: [[globalThis, { describe() {}, it() {} }]],
-      'node --watch': [[process.env, { WATCH_REPORT_DEPENDENCIES: '1' }]],
-      'npm test': [[process.env, { npm_lifecycle_event: 'test' }]],
-      vitest: [[process.env, { VITEST: 'true', NODE_ENV: 'ci' }]],
-      'node --run test': [[process.env, { NODE_RUN_SCRIPT_NAME: 'test' }]],
-      'npm run dev': [[process.env, { npm_lifecycle_event: 'dev' }]],
-      worker: [[process, { send() {} }], [nodeCluster, { isWorker: true }]],
-      'npm run migrate': [[process.env, { npm_lifecycle_event: 'migrate' }]],
-      production: [[process.env, { npm_lifecycle_event: 'test', NODE_ENV: 'production' }]],
-    }
-    const members = await Promise.all(Object.keys(signs).map(() => write({ logger: {} })))
-    for (const [name, changes] of Object.entries(signs)) {
-      for (const [target, fields] of changes) Object.assign(target, fields)
-      await members.pop().leave().catch(({ code }) => console.log(name, code))
-      for (const [target, fields] of changes) for (const key in fields) delete target[key]
-    }`)
-  t.is(stdout, 'npm run migrate ERR_HEARSAY_SEED\nproduction ERR_HEARSAY_SEED\n', stderr)
+test('a leave succeeds if the seed function fails again after it has listed this member', async (t) => {
+  const { code, stdout, stderr } = await runWithoutSeed(`
+    let isListed = false
+    const pod = await write({ bind: seeds[0], seeds: () => (isListed ? seeds : Promise.reject(new Error('no pod'))) })
+    for (isListed of [true, false])
+      while (pod.health().healthy !== isListed) await new Promise((resolve) => setTimeout(resolve, 20))
+    await leave(pod)`)
+  t.deepEqual({ code, stdout }, { code: 0, stdout: 'left\n' }, stderr)
 })

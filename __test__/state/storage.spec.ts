@@ -280,7 +280,7 @@ renamingOpenFiles('a member that stops with unsaved writes logs the number of af
   await rename(file, join(t.context.directory, 'away'))
   for (const key of ['x', 'y', 'x', 'z']) a.state.set(key, 1)
   await t.throwsAsync(a.state.flush(), refused(file))
-  await a.leave()
+  await t.throwsAsync(a.leave(), { code: 'ERR_HEARSAY_STORAGE' })
   t.like(warnings, [{ changes: 3 }])
 })
 
@@ -314,12 +314,9 @@ renamingOpenFiles('a script with unref() fails if the disk rejects its last writ
   t.is(code, 1)
 })
 
-renamingOpenFiles(
-  'leave() rejects in a script whose writes were not saved, but not in a service',
-  async (t) => {
-    const { code, stdout, stderr } = await child(`
+renamingOpenFiles('leave() rejects if writes were not saved, but shutdown() does not', async (t) => {
+  const { code, stdout, stderr } = await child(`
     import { renameSync, rmSync } from 'node:fs'
-    for (const name of ['NODE_ENV', 'npm_lifecycle_event', 'NODE_RUN_SCRIPT_NAME']) delete process.env[name]
     const breakDisk = (path) => renameSync(path + '/hearsay.log', path + '/away')
     const remove = (path) => rmSync(path, { recursive: true, maxRetries: 5 })
     async function run(name, beforeWrite, finish = (cluster) => cluster.leave()) {
@@ -336,9 +333,12 @@ renamingOpenFiles(
     await run('shutdown', breakDisk, (cluster) => cluster.shutdown({ delayMs: 0 }))
     process.once('SIGTERM', () => {})
     await run('service', breakDisk)`)
-    t.deepEqual({ code, stdout }, { code: 0, stdout: 'script ERR_HEARSAY_STORAGE\n' }, stderr)
-  },
-)
+  t.deepEqual(
+    { code, stdout },
+    { code: 0, stdout: 'script ERR_HEARSAY_STORAGE\nservice ERR_HEARSAY_STORAGE\n' },
+    stderr,
+  )
+})
 
 renamingOpenFiles('a script with unref() that has removed its directory exits with 0', async (t) => {
   const remove = `(await import('node:fs')).rmSync(storage.path, { recursive: true, maxRetries: 5 })`

@@ -180,7 +180,7 @@ class SignalHandler {
 
   #leaveOrStop(): void {
     if (this.#terminationSignalCount > 1) void (this.#cluster?.stop() ?? process.exit(1))
-    else void this.#cluster?.leave()
+    else this.#cluster?.leave().catch(() => {})
   }
 }
 

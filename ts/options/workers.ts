@@ -4,7 +4,7 @@ import type cluster from 'node:cluster'
 import Module from 'node:module'
 
 /** Whether this is a worker of `node:cluster`. Loads it lazily, because it costs memory. */
-export const isClusterWorker = (): boolean =>
+const isClusterWorker = (): boolean =>
   process.send !== undefined &&
   (Module.createRequire(process.execPath)('node:cluster') as typeof cluster).isWorker
 

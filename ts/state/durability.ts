@@ -6,7 +6,7 @@ import type { NativeCluster } from '../native.js'
 import { SeedRefusal, type SeedRefusalHost } from './seed-refusal.js'
 import { type Awaited, outcomeOf, type SlowCalls } from './slow-calls.js'
 import { type Spread, spreadLockLostError, spreadTimeoutError } from './spread.js'
-import { StrandedWrites } from './stranded-writes.js'
+import { StrandedWrites, type StrandedWritesHost } from './stranded-writes.js'
 
 /** Makes the addon wait for all live peers, including those that join meanwhile. */
 const ALL_PEERS = 2 ** 32 - 1
@@ -14,7 +14,7 @@ const ALL_PEERS = 2 ** 32 - 1
 const hasAnnouncedLeave = (native: NativeCluster): boolean => readMember(native.me())?.liveness === 'left'
 
 /** @internal What {@link Durability} needs from its cluster. */
-export interface DurabilityHost extends SeedRefusalHost {
+export interface DurabilityHost extends SeedRefusalHost, StrandedWritesHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   pending: PendingCalls
@@ -31,7 +31,7 @@ export class Durability {
   constructor(host: DurabilityHost) {
     this.#host = host
     this.#seedRefusal = new SeedRefusal(host)
-    this.#strandedWrites = new StrandedWrites(() => host.problems())
+    this.#strandedWrites = new StrandedWrites(host)
   }
 
   /**

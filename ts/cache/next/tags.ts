@@ -218,7 +218,8 @@ export class SharedTags {
     }
     const ignoreRepeat = (): void => {}
     process.on(signal, ignoreRepeat)
-    await this.cluster?.leave()
+    // The member logs lost writes, and the signal decides the exit status.
+    await this.cluster?.leave().catch(() => {})
     process.off(signal, ignoreRepeat)
     process.kill(process.pid, signal)
   }
