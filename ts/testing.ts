@@ -14,6 +14,7 @@ import { checkWait } from './common/wait.js'
 import { writeBuffersOf } from './common/write-buffers.js'
 import { internalsOf, type WriteBuffer } from './internals.js'
 import type { NativeCluster } from './native.js'
+import { cancelLeaveAtCleanExit } from './operation/leave-now.js'
 import type { ClusterOptions } from './options/options.js'
 
 /** Maximum members of one test cluster. */
@@ -146,11 +147,18 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     return this.clusters.slice(from)
   }
 
-  #startMember(options: ClusterOptions): Promise<Cluster<S>> {
+  async #startMember(options: ClusterOptions): Promise<Cluster<S>> {
     const seed = this.running[0]?.self.address
     // A worker of PM2 or `node:cluster` needs an explicit address.
     const { bind = '127.0.0.1:0' } = options
-    return Cluster.start<S>({ ...(seed === undefined ? {} : { seeds: [seed] }), ...options, bind })
+    const cluster = await Cluster.start<S>({
+      ...(seed === undefined ? {} : { seeds: [seed] }),
+      ...options,
+      bind,
+    })
+    // The whole cluster ends with this process, so a leave would only wait for partitioned members.
+    cancelLeaveAtCleanExit(cluster)
+    return cluster
   }
 
   /**

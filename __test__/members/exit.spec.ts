@@ -1,4 +1,6 @@
+import { once } from 'node:events'
 import test from 'ava'
+import { Cluster } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { staggerTests } from '../support/stagger.js'
 
@@ -59,6 +61,31 @@ test(
   `const all = await Promise.all(Array.from({ length: 20 }, () => Cluster.start())); await Promise.all(all.map((c) => c.stop())); console.log('stopped')`,
   'stopped\n',
 )
+
+test('process.exit(0) leaves after the exit listeners, which run once', async (t) => {
+  await using server = await Cluster.start()
+  const left = once(server, 'memberLeft')
+  const { code, stdout, stderr } = await child(`
+    const c = await Cluster.start({ seeds: ['${server.self.address}'] })
+    await c.ready({ members: 2, timeoutMs: 60_000 })
+    process.on('exit', () => { c.state.set('last', c.state.get('first')); console.log('listener') })
+    c.state.set('first', 1)
+    process.exit(0)`)
+  t.deepEqual({ code, stdout }, { code: 0, stdout: 'listener\n' }, stderr)
+  await left
+  t.is(server.state.get('last'), 1)
+})
+
+test('another exit code counts as a crash', async (t) => {
+  await using server = await Cluster.start({ logger: {} })
+  const died = once(server, 'memberDied')
+  const { code } = await child(`
+    const c = await Cluster.start({ seeds: ['${server.self.address}'] })
+    await c.ready({ members: 2, timeoutMs: 60_000 })
+    process.exit(3)`)
+  t.is(code, 3)
+  await died
+})
 
 test('a running member keeps the process alive', async (t) => {
   const ended = await child(`await Cluster.start(); console.log('up')`, { aliveMs: 2_000 })

@@ -2,6 +2,7 @@ import { drain } from '../addon/drain.js'
 import { attachedCaches } from '../common/attached.js'
 import { attempt } from '../common/errors.js'
 import type { Log } from '../common/log.js'
+import { perProcess } from '../common/per-process.js'
 import { writeBuffersOf } from '../common/write-buffers.js'
 import { internalsOf, roundTripsOf } from '../internals.js'
 import { stopTimeoutMs } from '../members/lifetime.js'
@@ -78,6 +79,7 @@ function leaveAll(): void {
 
 /** @internal Leaves the cluster when the process exits, unless the member has stopped by then. */
 export function leaveAtExit(cluster: object): void {
+  cancelLeaveAtCleanExit(cluster)
   if (leavingAtExit.has(cluster)) return
   if (leavingAtExit.size === 0) process.once('exit', leaveAll)
   leavingAtExit.add(cluster)
@@ -85,4 +87,39 @@ export function leaveAtExit(cluster: object): void {
     leavingAtExit.delete(cluster)
     if (leavingAtExit.size === 0) process.off('exit', leaveAll)
   })
+}
+
+/** The members that keep the process alive. For them, the exit code 0 can only come from `process.exit`. */
+const cleanExit = perProcess('clean exit', () => ({
+  members: new Set<object>(),
+  listener: leaveAfterListeners,
+}))
+
+/**
+ * The application's exit listeners may still use their member, and Node.js has no event after them. So this one
+ * calls those that follow it, leaves, and then completes the exit, or Node.js would call them again.
+ */
+function leaveAfterListeners(code: number): void {
+  if (code !== 0 || cleanExit.members.size === 0) return
+  const listeners = process.rawListeners('exit')
+  const later = listeners.slice(listeners.indexOf(leaveAfterListeners) + 1)
+  try {
+    for (const listener of later) listener.call(process, code)
+  } finally {
+    for (const cluster of cleanExit.members) leaveNow(cluster)
+  }
+  if (later.length > 0) process.exit()
+}
+
+/** @internal Leaves the cluster at `process.exit(0)`. Other exit codes count as crashes. */
+export function leaveAtCleanExit(cluster: object): void {
+  if (cleanExit.members.size === 0) process.on('exit', cleanExit.listener)
+  cleanExit.members.add(cluster)
+  void internalsOf(cluster).stopped?.then(() => cancelLeaveAtCleanExit(cluster))
+}
+
+/** @internal Undoes {@link leaveAtCleanExit}. */
+export function cancelLeaveAtCleanExit(cluster: object): void {
+  cleanExit.members.delete(cluster)
+  if (cleanExit.members.size === 0) process.off('exit', cleanExit.listener)
 }
