@@ -183,6 +183,7 @@ export class Lifecycle implements ComponentHost {
       }
     } finally {
       this.#pendingStartStep = undefined
+      offAbort(signal, this.#stopOnAbort)
     }
     if (typeof seeds === 'function') joining.follow(seeds)
     health.started()
@@ -468,7 +469,6 @@ export class Lifecycle implements ComponentHost {
   /** Rejects `start` and all other pending calls. The first reason becomes the cause of all later errors. */
   #rejectPending(reason: Error): void {
     this.#stopReason ??= reason
-    offAbort(this.#options.signal, this.#stopOnAbort)
     this.#pendingStartStep?.reject(reason)
     this.components.close()
   }

@@ -212,7 +212,7 @@ test('a name conflict found after start stops the older member, and its calls re
   t.is(b.size, 1)
 })
 
-test('the signal aborts start(), and stops the member if it aborts later', async (t) => {
+test('the signal aborts start(), but not the member that has started', async (t) => {
   await t.throwsAsync(Cluster.start({ signal: AbortSignal.abort('early') }), { name: 'AbortError' })
   const during = new AbortController()
   const starting = Cluster.start({ seeds: ['127.0.0.1:9'], signal: during.signal, joinTimeoutMs: 60_000 })
@@ -220,12 +220,9 @@ test('the signal aborts start(), and stops the member if it aborts later', async
   t.is((await t.throwsAsync(starting, { name: 'AbortError' }))?.cause, 'now')
 
   const after = new AbortController()
-  const cluster = await Cluster.start({ signal: after.signal })
-  const waiting = cluster.waitFor({ members: 2 })
+  await using cluster = await Cluster.start({ signal: after.signal })
   after.abort()
-  await t.throwsAsync(waiting, { code: 'ERR_HEARSAY_STOPPED' })
-  await cluster.stop()
-  t.throws(() => cluster.size, { code: 'ERR_HEARSAY_STOPPED' })
+  t.is(cluster.size, 1)
 })
 
 test('waitFor() resolves if enough members exist, and rejects on timeout, abort and stop', async (t) => {

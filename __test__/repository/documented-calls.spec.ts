@@ -360,14 +360,6 @@ test('Cluster.start joins with seed functions and each key format, and await usi
   t.is(seed.member('first')?.liveness, 'left')
 })
 
-test('the signal of Cluster.start stops a member that has started', async (t) => {
-  const controller = new AbortController()
-  const member = await Cluster.start({ signal: controller.signal })
-  controller.abort()
-  await until(() => !member.health().live)
-  t.throws(() => member.state.set('late', 1), { code: 'ERR_HEARSAY_STOPPED' })
-})
-
 test('shutdown closes each object in the server array', async (t) => {
   const member = await Cluster.start()
   const closed: string[] = []

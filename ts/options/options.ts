@@ -288,7 +288,7 @@ export interface ClusterOptions {
     | undefined
   /** Maximum sizes and counts. */
   limits?: Limits | undefined
-  /** Aborting this signal cancels `start`, or stops the member if it has started. Default none. */
+  /** Aborting this signal cancels `start`. It has no effect once the member has started. Default none. */
   signal?: AbortSignal | undefined
 }
 
