@@ -7,7 +7,7 @@ import { AbortError, attempt, callAddon, HearsayError, stoppedError } from './co
 import type { Member } from './common/member.js'
 import { BULK_TRIPS } from './common/round-trips.js'
 import { IS_NODE } from './common/runtime.js'
-import { performance, setImmediate } from './common/timers.js'
+import { after, performance, setImmediate } from './common/timers.js'
 import { outsideTrace } from './common/untraced.js'
 import { type ClusterFacade, type ComponentHost, Components, type Phase } from './components.js'
 import { postponeLeave, shouldPostponeLeave } from './coordination/last-voter.js'
@@ -60,8 +60,8 @@ export class Lifecycle implements ComponentHost {
   /** The initial join, which bootstraps a cluster if `seeds` is empty. Undefined for a discovery function. */
   #firstJoin: Promise<void> | undefined
   /**
-   * Settles when caches and rate limits have been handed over to other members, and the functions that hold
-   * locks have returned. Concurrent calls of `leave` all wait for this one promise.
+   * Settles when caches and rate limits have been handed over to other members, and the locks have been
+   * released. Concurrent calls of `leave` all wait for this one promise.
    */
   #preparingLeave: Promise<unknown> | undefined
   #self: Member | undefined
@@ -232,9 +232,14 @@ export class Lifecycle implements ComponentHost {
     return Math.min(performance.now() + phaseMs + this.#unusedShutdownMs, dockerDeadline)
   }
 
-  /** Waits for the functions that hold locks and for another voter, and transfers caches and rate limits. */
+  /** Waits for the holders of locks and for another voter, and transfers caches and rate limits. */
   async #prepareLeave(phaseMs: number): Promise<void> {
     const { locks } = this.components
+    // A lock that is held for the life of the process must not get it killed before it has left.
+    const { dockerDeadline, shutdownDeadline } = internalsOf(this.#cluster)
+    const releaseAt = dockerDeadline ?? shutdownDeadline
+    if (releaseAt !== undefined)
+      after(Math.max(0, releaseAt - performance.now()), () => locks.releaseHandles()).unref()
     // Wait for long jobs first, because data that changes after its transfer would be lost.
     if (this.#unusedShutdownMs > 0) {
       await locks.stepDown(stoppedError(), this.#unusedShutdownMs)

@@ -134,6 +134,17 @@ test('shutdown() gives the rest of timeoutMs to a job under a lock, then to a ru
   t.is(await answer, 'rendered')
 })
 
+test('shutdown() aborts the signal of a lock without a function, and waits for its release', async (t) => {
+  const cluster = await Cluster.start()
+  const held = await cluster.lock('job')
+  const ending = cluster.shutdown({ delayMs: 0, timeoutMs: 600_000 })
+  await until(() => held.signal.aborted)
+  await sleep(200)
+  t.true(held.valid)
+  await held.release()
+  await ending
+})
+
 test('shutdown() leaves although a job outlasts timeoutMs and the tags are full', async (t) => {
   const cluster = await Cluster.start({ tags: { a: 'x'.repeat(250), b: 'x'.repeat(250) } })
   await new Promise((locked) => void cluster.lock('job', () => new Promise(locked)))

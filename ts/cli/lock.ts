@@ -178,7 +178,7 @@ const lock: Command = {
     let cluster: Cluster | undefined
     try {
       cluster = await joinCluster(args, seeds, wait, signal)
-      const held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })
+      await using held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })
       isWaiting = false
       const env = { ...process.env, HEARSAY_LOCK_TOKEN: String(held.token) }
       const job = new Job(file, commandArgs, env)
@@ -192,7 +192,6 @@ const lock: Command = {
         throw new CommandFailed(`the lock '${plain(key)}' was lost before the command finished`)
       }
       process.exitCode = code
-      await held.release()
     } catch (error) {
       if (!isWaiting || !ended.signal.aborted) throw error
     } finally {

@@ -67,13 +67,14 @@ export interface ShutdownOptions {
   /**
    * How long running work then has to finish, in milliseconds: at most 3,600,000. Default 10,000.
    *
-   * HTTP requests and node-cron jobs come first. Functions that hold locks, responders and replication get
+   * HTTP requests and node-cron jobs come first. Holders of locks, responders and replication get
    * the remaining time, in addition to the default timeout of `leave`.
    *
    * Functions of `lead` and `leadEach` are aborted when the servers have closed, or after half of this time.
    * They can take locks and make atomic updates until its last fifth, or its last 2 s if that is less.
    *
-   * If you omit it in a Docker container, node-cron jobs and those updates have only until 8 s after the call.
+   * If you omit it in a Docker container, node-cron jobs, those updates and locks without a function have only
+   * until 8 s after the call.
    */
   timeoutMs?: number | undefined
 }
