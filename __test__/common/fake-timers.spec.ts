@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
@@ -34,6 +35,14 @@ test.serial('members start, write, claim and exchange messages under fake timers
     Object.assign(globalThis, real)
     process.nextTick = nextTick
   }
+})
+
+test('start() rejects if node:test has mocked the timers before the import', (t) => {
+  const script = `(await import('node:test')).mock.timers.enable()
+    const { Cluster } = await import('${new URL('../../ts/index.ts', import.meta.url)}')
+    await Cluster.start().catch(({ code }) => console.log(code))`
+  const args = ['--import=@oxc-node/core/register', '--input-type=module', '-e', script]
+  t.is(execFileSync(process.execPath, args, { encoding: 'utf8' }), 'ERR_HEARSAY_SYSTEM\n')
 })
 
 test('only the command line uses the global timers and clocks', (t) => {

@@ -1,8 +1,7 @@
 // Puts the timers and the clock of the library into virtual time. The library keeps those that it finds when
 // it is loaded, so a test file imports this one before it, and can have no real members. The test runner
 // keeps the real timers.
-import { syncBuiltinESMExports } from 'node:module'
-import promises from 'node:timers/promises'
+import { scheduler } from 'node:timers/promises'
 import { Scheduler, type Task } from './scheduler.js'
 
 /** The scheduler behind the library's timers and clock. The library uses the one that was created last. */
@@ -41,7 +40,7 @@ class Timer {
   unref = (): this => this
 }
 
-function sleep(ms: number, _value: undefined, { signal }: { signal?: AbortSignal } = {}): Promise<void> {
+function sleep(ms: number, { signal }: { signal?: AbortSignal } = {}): Promise<void> {
   return new Promise((resolve, reject) => {
     const abort = (): void => reject(new DOMException('the sleep was aborted', 'AbortError'))
     if (signal?.aborted) return abort()
@@ -68,10 +67,8 @@ const replaced = [
     clearInterval: (timer?: Timer) => timer?.clear(),
     performance: { now: () => present.time },
   }),
-  replace(promises, { setTimeout: sleep }),
+  replace(scheduler, { wait: sleep }),
 ]
-syncBuiltinESMExports()
 const timers = await import('../../ts/common/timers.js')
 for (const restore of replaced) restore()
-syncBuiltinESMExports()
 if (timers.setTimeout === setTimeout) throw new Error('the library was loaded before its virtual time')

@@ -71,7 +71,7 @@ const CODES = [
  * | `ERR_HEARSAY_STOPPED` | The member has left or stopped. | If it stopped by itself, the message says why. |
  * | `ERR_HEARSAY_TIME` | A timestamp passed to a `PhiAccrualDetector` is not finite or goes backwards. | Use `performance.now()`. |
  * | `ERR_HEARSAY_SEED` | A seed does not resolve or answer, or rejects this member. For `leave`, confirmed writes are lost for that reason. | Check `seeds`, `keys` and `cluster` (docs/production/troubleshooting.md#a-node-cannot-join-the-cluster). |
- * | `ERR_HEARSAY_SYSTEM` | The operating system could not provide a thread, socket, file descriptor or random bytes. | Raise the process limits. |
+ * | `ERR_HEARSAY_SYSTEM` | The operating system could not provide a thread, socket, file descriptor or random bytes, or hearsay was loaded under the mock timers of `node:test`. | Raise the process limits, or import hearsay first. |
  * | `ERR_HEARSAY_LOAD` | A cache's `load` failed in another process, or requested the key that it was loading. | Check that process's log. The next `get` retries. |
  * | `ERR_HEARSAY_INTERNAL` | A bug in hearsay stopped the member. | Report the bug, with the message. |
  */

@@ -3,8 +3,14 @@
 // import its timers from this file.
 
 import type { performance as nodePerformance } from 'node:perf_hooks'
-import { setTimeout as wait } from 'node:timers/promises'
+import { scheduler } from 'node:timers/promises'
 import { outsideTrace } from './untraced.js'
+
+/** Reads a property that may be faked already. The fakes of Sinon, Jest and Vitest link to their originals. */
+function real<T, K extends keyof T & string>(owner: T, name: K): T[K] {
+  const found = owner[name] as T[K] & { clock?: Record<string, T[K]> }
+  return found?.clock?.[`_${name}`] ?? found
+}
 
 type SetTimer = (act: (_: undefined) => void, ms: number) => NodeJS.Timeout
 
@@ -17,13 +23,23 @@ const withUntracedCallback =
   (act, ms) =>
     set(() => outsideTrace(() => act(undefined)), ms)
 
-export const setTimeout: SetTimer = /* @__PURE__ */ withUntracedCallback(globalThis.setTimeout)
-export const clearTimeout: typeof globalThis.clearTimeout = globalThis.clearTimeout
-export const setInterval: SetTimer = /* @__PURE__ */ withUntracedCallback(globalThis.setInterval)
-export const clearInterval: typeof globalThis.clearInterval = globalThis.clearInterval
-export const setImmediate: typeof globalThis.setImmediate = globalThis.setImmediate
-export const queueMicrotask: typeof globalThis.queueMicrotask = globalThis.queueMicrotask
-export const nextTick: typeof process.nextTick = process.nextTick.bind(process)
+export const setTimeout: SetTimer = /* @__PURE__ */ withUntracedCallback(real(globalThis, 'setTimeout'))
+export const clearTimeout: typeof globalThis.clearTimeout = real(globalThis, 'clearTimeout')
+export const setInterval: SetTimer = /* @__PURE__ */ withUntracedCallback(real(globalThis, 'setInterval'))
+export const clearInterval: typeof globalThis.clearInterval = real(globalThis, 'clearInterval')
+export const setImmediate: typeof globalThis.setImmediate = real(globalThis, 'setImmediate')
+export const queueMicrotask: typeof globalThis.queueMicrotask = real(globalThis, 'queueMicrotask')
+export const nextTick: typeof process.nextTick = real(process, 'nextTick').bind(process)
+
+/** Whether the captured timers run. Those of `node:test` do not, if they were mocked before this file was loaded. */
+export async function areTimersReal(): Promise<boolean> {
+  let hasRun = false
+  setImmediate(() => {
+    hasRun = true
+  })
+  await scheduler.yield()
+  return hasRun
+}
 
 /**
  * The parts of the global `performance` that the library uses. Runtimes other than Node.js may lack
@@ -36,11 +52,12 @@ interface Clock {
 
 // Declare the type explicitly. In a program that also loads the DOM types, TypeScript would infer the
 // browser's `Performance` type.
-const clock: Clock = globalThis.performance
+const clock: Clock & { timeOrigin: number } = real(globalThis, 'performance')
 
 /** The {@link Clock} as captured when the library was loaded. */
 export const performance: Clock = {
-  now: clock.now.bind(clock),
+  // When Sinon fakes the global, it also shadows this method on the real object.
+  now: (clock === globalThis.performance ? clock : Object.getPrototypeOf(clock)).now.bind(clock),
   ...(clock.eventLoopUtilization && { eventLoopUtilization: clock.eventLoopUtilization.bind(clock) }),
 }
 
@@ -48,7 +65,7 @@ export const performance: Clock = {
 export const DELAY_MAX_MS = 2_147_483_647
 
 /** Milliseconds since the Unix epoch. */
-export const epochMs: () => number = Date.now
+export const epochMs: () => number = real(globalThis, 'Date').now
 
 /**
  * Like {@link epochMs}, but follows fake timers. Use it only to convert between durations and the dates that the
@@ -56,19 +73,19 @@ export const epochMs: () => number = Date.now
  */
 export const applicationEpochMs = (): number => Date.now()
 
-const timeOrigin = globalThis.performance.timeOrigin
+const { timeOrigin } = clock
 
 /** Like {@link epochMs}, but unaffected by steps of the wall clock since the process started. */
 export const monotonicEpochMs = (): number => timeOrigin + performance.now()
 
-const originalWait = wait
+const wait = scheduler.wait.bind(scheduler)
 
 /**
  * Resolves after `ms` milliseconds, capped at 24 days, or rejects when `signal` is aborted. With `ref: false`
  * it does not keep the process alive.
  */
 export const sleep = (ms: number, options?: { ref?: boolean; signal?: AbortSignal }): Promise<void> =>
-  originalWait(Math.min(ms, DELAY_MAX_MS), undefined, options)
+  wait(Math.min(ms, DELAY_MAX_MS), options)
 
 /** A pending call of {@link after}. */
 export interface Timer {
