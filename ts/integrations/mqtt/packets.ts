@@ -38,7 +38,10 @@ export interface Broker {
   /** The version of aedes. */
   version?: string
   /** The connected clients, by ID. */
-  clients?: Record<string, { subscriptions?: object; publish(packet: Packet, done: () => void): void }>
+  clients?: Record<
+    string,
+    { subscriptions?: object; publish(packet: Packet, done: () => void): void; close?(): void }
+  >
   /** The broker's emitter. It queues new messages while `current` is at least `concurrency`. */
   mq?: { current?: number; concurrency?: number }
   /** The time of each live broker's last heartbeat, by ID. */

@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream'
 import { type ClusterSource, untilSyncEnds } from '../../any-cluster.js'
 import { type Check, integer, knownOptions, object } from '../../common/check.js'
-import { HearsayError } from '../../common/errors.js'
+import { codeOf, HearsayError } from '../../common/errors.js'
 import { TTL_MAX_MS } from '../../common/ttl.js'
 import { FirstUse } from '../../first-use.js'
 import type { Quota } from '../../namespace.js'
@@ -265,7 +265,7 @@ export class HearsayPersistence {
    * its granted subscriptions.
    */
   outgoingStream(client: Client): Readable {
-    return Readable.from(this.#parts.queues.resume(client))
+    return this.#stream(() => this.#parts.queues.resume(client))
   }
 
   /** Stores a client's QoS 2 message until the client releases it. */
@@ -300,7 +300,18 @@ export class HearsayPersistence {
 
   /** Streams the retained messages that match any of these patterns, each once. */
   createRetainedStreamCombi(patterns: string[]): Readable {
-    return Readable.from(this.#parts.retained.match(patterns))
+    return this.#stream(() => this.#parts.retained.match(patterns))
+  }
+
+  /** aedes handles neither a throw nor a stream's error. If the member has stopped, its clients must move. */
+  #stream(list: () => Packet[]): Readable {
+    try {
+      return Readable.from(list())
+    } catch (error) {
+      if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
+      for (const client of Object.values(this.broker?.clients ?? {})) client.close?.()
+      return Readable.from([])
+    }
   }
 
   /** Stores a client's will message. */
