@@ -164,18 +164,6 @@ test('subscription changes and retained messages are visible at other brokers', 
   t.deepEqual(await retained(), ['marker'], 'an empty payload deletes the retained message')
 })
 
-test('a broker of aedes 2 fails to start, and one of any aedes 1 starts', async (t) => {
-  await using tc = await createSteadyCluster(1)
-  const start = async (version: string): Promise<void> => {
-    const aedes = new Aedes({ persistence: new HearsayPersistence(tc.clusters[0] as Cluster) })
-    t.teardown(() => aedes.close())
-    await Object.defineProperty(aedes, 'version', { value: version }).listen()
-  }
-  for (const version of ['2.0.0-beta.1', '2.2.1', '10.0.0'])
-    await t.throwsAsync(start(version), { code: 'ERR_HEARSAY_VERSION', message: /npm install aedes@1$/ })
-  await t.notThrowsAsync(start('1.20.0'))
-})
-
 test('TopicTree matches MQTT wildcards, and is empty after all removals', (t) => {
   const all = new TopicTree<{ topic: string; qos: number }>()
   const topics = ['a/b', 'a/+', 'a/#', '#', '+/b', 'a', 'a/b/c', '+']

@@ -23,6 +23,7 @@ export interface Packet {
   clientId?: string
   length?: number
   retain?: boolean
+  properties?: { willDelayInterval?: number }
 }
 
 /** A client of a broker. */
@@ -30,13 +31,20 @@ export interface Client {
   id: string
   /** The subscriptions that the broker has granted to this connection, by topic filter. */
   subscriptions?: object
+  /** The MQTT version. */
+  version?: number
+  /** Whether the session ends with the connection. */
+  clean?: boolean
+  closed?: boolean
 }
 
 /** The fields of an aedes broker that the persistence uses. */
 export interface Broker {
   id: string
-  /** The version of aedes. */
-  version?: string
+  on?(event: 'client' | 'clientDisconnect', listener: (client: never) => void): unknown
+  /** These cancel the timers that aedes 2 starts when an MQTT 5 client leaves. */
+  clearSessionExpiry?(id: string): void
+  clearDelayedWill?(id: string): void
   /** The connected clients, by ID. */
   clients?: Record<
     string,

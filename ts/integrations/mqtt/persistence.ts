@@ -1,13 +1,14 @@
 import { Readable } from 'node:stream'
 import { type ClusterSource, untilSyncEnds } from '../../any-cluster.js'
 import { type Check, integer, knownOptions, object } from '../../common/check.js'
-import { codeOf, HearsayError } from '../../common/errors.js'
+import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { TTL_MAX_MS } from '../../common/ttl.js'
 import { FirstUse } from '../../first-use.js'
 import type { Quota } from '../../namespace.js'
 import { hostNumber } from '../common/host-number.js'
+import { Expiries, isExpiring } from './expiries.js'
 import { IncomingMessages } from './incoming.js'
-import type { Broker, Client, Packet, Subscription } from './packets.js'
+import { type Broker, type Client, hash, type Packet, type Subscription } from './packets.js'
 import { OutgoingQueues, type QueueLimits } from './queues.js'
 import { RetainedMessages } from './retained.js'
 import { type SessionLimits, Sessions } from './sessions.js'
@@ -82,23 +83,11 @@ const checkLimits = object({
   subscriptionsMax: limit,
 })
 
-/**
- * aedes 2 expires an MQTT 5 session with a timer that only a reconnect to the same broker cancels. It would delete
- * the subscriptions and the queue of a client that is connected to another broker.
- */
-function checkBrokerVersion({ version }: Broker): void {
-  if (version === undefined || Number.parseInt(version, 10) < 2) return
-  throw new HearsayError(
-    'ERR_HEARSAY_VERSION',
-    `HearsayPersistence does not support aedes ${version}, which deletes the session of a client that has ` +
-      'moved to another broker; run npm install aedes@1',
-  )
-}
-
 /** The parts of a persistence, on one member. */
 interface Parts {
   store: PacketStore
   sessions: Sessions
+  expiries: Expiries
   queues: OutgoingQueues
   incoming: IncomingMessages
   retained: RetainedMessages
@@ -111,7 +100,8 @@ function createParts(store: PacketStore, limits: SessionLimits & QueueLimits): P
     sessions.clientIdOf(clientHash),
   )
   const incoming = new IncomingMessages(store, limits.keepMs)
-  return { store, sessions, queues, incoming, retained: new RetainedMessages(store), wills: new Wills(store) }
+  const [expiries, retained] = [new Expiries(store, limits), new RetainedMessages(store)]
+  return { store, sessions, expiries, queues, incoming, retained, wills: new Wills(store) }
 }
 
 /**
@@ -171,17 +161,21 @@ export class HearsayPersistence {
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'the persistence was used before its setup had finished')
   }
 
-  /**
-   * Loads the cluster's sessions. aedes calls it when the broker starts.
-   *
-   * @throws `ERR_HEARSAY_VERSION` for aedes 2 or later.
-   */
+  /** Loads the cluster's sessions. aedes calls it when the broker starts. */
   async setup(broker: Broker): Promise<void> {
-    checkBrokerVersion(broker)
     this.broker = broker
-    const { store, sessions, queues, retained, wills } =
+    const { store, sessions, expiries, queues, retained, wills } =
       this.#member.running ?? (await this.#member.use((parts) => parts))
     for (const part of [sessions, queues, retained, wills]) part.watch()
+    expiries.watch((clientHash) => {
+      const id = sessions.clientIdOf(clientHash)
+      // The session otherwise lasts for `sessionMs`.
+      if (id !== undefined) this.#deleteSession(id).catch(() => {})
+    })
+    broker.on?.('client', (client: Client) =>
+      attempt(() => expiries.recordConnection(client, sessions.clientIdOf(hash(client.id)) !== undefined)),
+    )
+    expiries.cancelTimersOfMovedClients(broker, (id) => wills.delete(id, broker.id))
     this.#destroyed.signal.addEventListener('abort', () => {
       queues.stopRedeliveries()
       sessions.stopRenewals()
@@ -208,7 +202,15 @@ export class HearsayPersistence {
    * TTL.
    */
   async subscriptionsByClient({ id }: Client): Promise<Subscription[]> {
+    if (this.#parts.expiries.hasExpired(id)) await this.#deleteSession(id)
     return this.#parts.sessions.resume(id)
+  }
+
+  async #deleteSession(id: string): Promise<void> {
+    const { incoming, queues, sessions } = this.#parts
+    incoming.deleteAll(id)
+    queues.removeAll(id)
+    await sessions.removeAll(id)
   }
 
   /** Lists the QoS 1 and 2 subscriptions that match a topic, with their clients. */
@@ -216,10 +218,11 @@ export class HearsayPersistence {
     return resolveSync(() => this.#parts.sessions.match(topic))
   }
 
-  /** Removes all subscriptions of a client. */
-  async cleanSubscriptions({ id }: Client): Promise<void> {
-    this.#parts.queues.forgetMessageIds(id)
-    await this.#parts.sessions.removeAll(id)
+  /** Removes all subscriptions of a client. For a closed MQTT 5 connection, it only marks the session as expired. */
+  async cleanSubscriptions(client: Client): Promise<void> {
+    if (isExpiring(client)) return this.#parts.expiries.markExpired(client)
+    this.#parts.queues.forgetMessageIds(client.id)
+    await this.#parts.sessions.removeAll(client.id)
   }
 
   /** Counts the stored subscriptions and clients. */
@@ -244,7 +247,11 @@ export class HearsayPersistence {
    * already acknowledged it.
    */
   outgoingEnqueueCombi(to: { clientId: string; topic?: string }[], packet: Packet): Promise<void> {
-    return resolveSync(() => this.#parts.queues.add(to, packet))
+    return resolveSync(() => {
+      const { expiries, queues } = this.#parts
+      const unexpired = to.filter(({ clientId }) => !expiries.hasExpired(clientId))
+      queues.add(unexpired, packet)
+    })
   }
 
   /** Records the message ID of an outgoing packet, or replaces the packet with its `pubrel`. */
@@ -265,7 +272,7 @@ export class HearsayPersistence {
    * its granted subscriptions.
    */
   outgoingStream(client: Client): Readable {
-    return this.#stream(() => this.#parts.queues.resume(client))
+    return this.#stream(() => (isExpiring(client) ? [] : this.#parts.queues.resume(client)))
   }
 
   /** Stores a client's QoS 2 message until the client releases it. */
@@ -284,8 +291,8 @@ export class HearsayPersistence {
   }
 
   /** Deletes all of a client's messages stored by `incomingStorePacket`. */
-  async cleanIncoming({ id }: Client): Promise<void> {
-    this.#parts.incoming.deleteAll(id)
+  async cleanIncoming(client: Client): Promise<void> {
+    if (!isExpiring(client) || client.clean) this.#parts.incoming.deleteAll(client.id)
   }
 
   /** Stores the retained message of a topic. An empty payload deletes it. */
@@ -329,7 +336,13 @@ export class HearsayPersistence {
    * stays.
    */
   async delWill({ id, brokerId }: Client & { brokerId?: string }): Promise<Packet | undefined> {
-    return this.#parts.wills.delete(id, brokerId)
+    try {
+      return this.#parts.wills.delete(id, brokerId)
+    } catch (error) {
+      // aedes would emit `error`. Another broker publishes the will.
+      if (codeOf(error) === 'ERR_HEARSAY_STOPPED') return undefined
+      throw error
+    }
   }
 
   /**

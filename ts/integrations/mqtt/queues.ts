@@ -198,6 +198,12 @@ export class OutgoingQueues {
     })
   }
 
+  /** Deletes a client's queue. */
+  removeAll(id: string): void {
+    this.forgetMessageIds(id)
+    for (const key of this.#store.state.keys({ prefix: `${OUTGOING_PREFIX}${hash(id)}/` })) this.#dequeue(key)
+  }
+
   /** Forgets the MQTT message IDs of all messages that were sent to a client. */
   forgetMessageIds(id: string): void {
     this.#sentMessages.delete(hash(id))

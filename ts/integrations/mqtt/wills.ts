@@ -97,6 +97,8 @@ export class Wills {
 
   async #publish(broker: Broker, will: Packet): Promise<void> {
     const { clientId = '', brokerId } = will
+    // MQTT 5 forbids this property in a PUBLISH.
+    delete will.properties?.willDelayInterval
     // Under the crashed broker's ID, subscribers would compare it with that broker's counter and drop it as a duplicate.
     const packet = { ...will, brokerId: broker.id } as never
     try {
