@@ -455,8 +455,13 @@ needing('promtool')('alerts report keys without a worker and stuck changes, but 
     series('job_unassigned_keys', 'name="partitioned"', '4x100'),
     series('job_unassigned_keys', 'name="partitioned"', '0x100', 'b'),
     series('job_keys', 'name="gone"', '4x9 stale'),
+    // OpenTelemetry keeps a series that is gone, at 0.
+    series('job_keys', 'name="gone"', '4x9 0x90', 'b'),
+    series('job_workers', 'name="gone"', '1x9 0x90', 'b'),
     series('job_keys', 'name="redeployed"', '4x9 stale'),
     series('job_keys', 'name="redeployed"', '_x10 4x90', 'b'),
+    series('job_workers', 'name="redeployed"', '1x9 stale'),
+    series('job_workers', 'name="redeployed"', '_x10 1x90', 'b'),
     series('roster_change_pending', 'roster="copying"', '0x9 1x40 0x50'),
     series('roster_member_filling', member('copying'), '0x9 1x40 0x50'),
     series('roster_member_missing', member('copying'), '0x12 1x2 0x85'),

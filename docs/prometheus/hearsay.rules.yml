@@ -124,7 +124,7 @@ groups:
         # A job is known only through its live workers. If you have removed the job, this ends within an hour.
         expr: >-
           max by (job, namespace, cluster, space, name) (last_over_time(hearsay_job_keys[1h])) > 0
-          unless max by (job, namespace, cluster, space, name) (hearsay_job_keys)
+          unless max by (job, namespace, cluster, space, name) (hearsay_job_workers) > 0
         for: 3m
         labels:
           severity: warning

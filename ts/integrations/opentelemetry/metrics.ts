@@ -4,9 +4,11 @@ import type { Cluster } from '../../cluster.js'
 import { attempt } from '../../common/errors.js'
 import { BUCKET_BOUNDS_SECONDS } from '../../common/latencies.js'
 import type { Telemetry } from '../../common/telemetry.js'
+import { queueMicrotask } from '../../common/timers.js'
 import { version } from '../../common/version.js'
 import { type Family, families, type Sample } from '../../operation/metrics/families.js'
 import { HISTOGRAMS } from '../../operation/metrics/histograms.js'
+import { workFamilies } from '../../operation/metrics/work.js'
 
 /**
  * Converts `hearsay_store_keys` to `hearsay.store_keys`. Drops the suffixes `_seconds` and `_total`, which
@@ -23,7 +25,7 @@ const unitOf = (name: string): string => (/_seconds(_total)?$/.test(name) ? 's' 
 export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Meter): () => void {
   // Several members in one process share the meter, so label each sample with its member.
   const member = { 'hearsay.member': cluster.self.name }
-  const read = (): Family[] => families(cluster.metrics(), version())
+  const read = (): Family[] => [...families(cluster.metrics(), version()), ...workFamilies(cluster)]
   const observables = new Map<string, Observable>()
   for (const { name, help, type } of read()) {
     const make = type === 'counter' ? 'createObservableCounter' : 'createObservableGauge'
@@ -35,7 +37,7 @@ export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Met
     for (const { name, samples } of attempt(read) ?? []) {
       const observable = observables.get(name)
       if (observable === undefined) continue
-      if (name === 'hearsay_leader' || name.startsWith('hearsay_namespace_')) {
+      if (/^hearsay_(leader$|(namespace|job|roster)_)/.test(name)) {
         // Report 0 for the previous tasks or namespaces before reporting the current ones. An SDK may
         // otherwise keep repeating the last value of one that is gone.
         for (const { labels } of previous.get(name) ?? [])
@@ -44,7 +46,8 @@ export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Met
       }
       for (const { labels, value } of samples) result.observe(observable, value, { ...labels, ...member })
     }
-    if (!isRunning(cluster)) stopObserving()
+    // The SDK is iterating over its callbacks, and would skip the next one.
+    if (!isRunning(cluster)) queueMicrotask(stopObserving)
   }
   const all = [...observables.values()]
   const stopObserving = (): void => meter.removeBatchObservableCallback(observe, all)
