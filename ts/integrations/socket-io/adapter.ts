@@ -136,7 +136,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       },
       emitOnly ? 'none' : this.recovery ? 'all' : 'rooms',
     )
-    this.#cleanups = [hubs.listen((hub) => this.#attach(hub), false)]
+    this.#cleanups = [hubs.listen((hub) => this.#attachUnlessStopped(hub), false)]
     queueMicrotask(() => {
       if (!this.#isInitialised && !this.isClosing)
         this.#cleanups.push(closeAdapterWithServer(namespace.server, this))
@@ -168,6 +168,16 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.on('join-room', onChange).on('leave-room', onChange)
     followSockets(this.nsp, recovery)
     return recovery
+  }
+
+  /** A client can open a dynamic namespace after the member has stopped. It then serves only local clients. */
+  #attachUnlessStopped(hub: Hub): () => void {
+    try {
+      return this.#attach(hub)
+    } catch (error) {
+      if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
+      return () => hub.remove(this)
+    }
   }
 
   /** Connects this adapter to the other servers. Returns a function that disconnects it. */
