@@ -57,7 +57,8 @@ export class RetainedMessages {
   set(packet: Packet): void {
     const key = keyOf(packet.topic)
     this.#previews.delete(key)
-    const isStored = packet.payload.length > 0 && this.#store.write(key, copyForStorage(packet))
+    // Write an empty payload too, because `delete` alone would miss a message that has not replicated here yet.
+    const isStored = this.#store.write(key, copyForStorage(packet)) && packet.payload.length > 0
     if (isStored) this.#addToIndex(key, packet.topic)
     // If the new message cannot be stored, later subscribers must not get the outdated one.
     else this.#store.state.delete(key)
