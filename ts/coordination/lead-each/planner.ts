@@ -173,5 +173,10 @@ function nextDivision(workers: readonly [seat: string, worker: Worker][], previo
     }
   })
   const shares = divide(candidates)
-  return Object.fromEntries(candidates.map(({ id }, index) => [id, pack(shares[index] ?? [])]))
+  // A worker stays out of the division, and so stays new, until it has listed a key.
+  return Object.fromEntries(
+    candidates.flatMap(({ id, accepts, isNew }, index) =>
+      isNew && accepts.size === 0 ? [] : [[id, pack(shares[index] ?? [])]],
+    ),
+  )
 }
