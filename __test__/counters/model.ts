@@ -1,5 +1,6 @@
 // A model of the replicated state in virtual time: last writer wins, and tombstones last for a day.
 import { Ledger } from '../../ts/counters/ledger.js'
+import { REMOVE } from '../../ts/state/update.js'
 
 export const HOUR = 3_600_000
 export const DAY = 24 * HOUR
@@ -93,7 +94,8 @@ export class Member {
         world.beforeWrite()
         const live = world.beside(this)
         for (const other of live) if (other.rows.has(key)) merge(rows, key, other.rows.get(key) as Row)
-        const written = row(change(get(key)))
+        const next = change(get(key))
+        const written = row(next === REMOVE ? undefined : next)
         for (const other of live) other.rows.set(key, written)
       },
     }

@@ -126,7 +126,7 @@ test('calls and handlers create spans that follow the semantic conventions', asy
     await a.send('m0', 'news/7')
     a.broadcast('news/7', 'secret')
     await a.lock('secret', () => t.is((trace.getActiveSpan() as { name?: string }).name, 'root'))
-    await a.state.update('secret', () => (trace.getActiveSpan() as { name?: string }).name)
+    await a.state.update('secret', () => (trace.getActiveSpan() as { name?: string }).name ?? '')
     t.is(a.state.get('secret'), 'update')
   })
   const expected = {

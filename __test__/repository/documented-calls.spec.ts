@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import test from 'ava'
 import { cache } from '../../ts/cache/index.js'
 import { counters } from '../../ts/counters/index.js'
-import { Cluster } from '../../ts/index.js'
+import { Cluster, REMOVE } from '../../ts/index.js'
 import { presence } from '../../ts/presence/index.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster } from '../support/steady.js'
@@ -114,7 +114,7 @@ for (const [scope, open] of Object.entries(scopes)) {
     t.is(hoursLeft(), 5)
     await state.update('cart', (cart) => cart, { keepTtl: false })
     t.is(there.state.ttlMs('cart'), Infinity)
-    await state.update('cart', () => undefined)
+    await state.update('cart', () => REMOVE)
     t.false(there.state.has('cart'))
   })
 

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import test from 'ava'
-import { Cluster, type HearsayError } from '../../ts/index.js'
+import { Cluster, type HearsayError, REMOVE } from '../../ts/index.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, extendLeases } from '../support/steady.js'
 
@@ -38,7 +38,11 @@ test('exactly one of the callers that take a value concurrently gets it', async 
   await using cluster = await createSteadyCluster(3)
   await cluster.clusters[0]?.state.update('token', () => 'secret')
   const taken: unknown[] = []
-  const take = ({ state }: Cluster) => state.update('token', (old) => void taken.push(old))
+  const take = ({ state }: Cluster) =>
+    state.update('token', (old) => {
+      taken.push(old)
+      return REMOVE
+    })
   await Promise.all([...cluster.clusters, ...cluster.clusters].map(take))
   t.deepEqual(taken, ['secret', ...Array(5).fill(undefined)])
   for (const { state } of cluster.clusters) t.false(state.has('token'))
@@ -106,7 +110,7 @@ test('namespaces have their own keys and codecs, and the function gets a copy of
 test('each function runs in the async context of its caller', async (t) => {
   await using cluster = await Cluster.start()
   const context = new AsyncLocalStorage<string>()
-  const read = () => cluster.state.update('k', () => context.getStore())
+  const read = () => cluster.state.update('k', () => context.getStore() ?? null)
   t.deepEqual(await Promise.all([context.run('a', read), context.run('b', read)]), ['a', 'b'])
 })
 
@@ -151,6 +155,14 @@ test('update() rejects invalid arguments with a typed error and changes nothing'
   t.is(cluster.state.size, 0)
   await cluster.leave()
   await t.throwsAsync(update('k', never), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('a function that returns nothing changes nothing, and its call rejects', async (t) => {
+  await using cluster = await Cluster.start()
+  await cluster.state.update('kept', () => [1])
+  const call = cluster.state.update('kept', (list = []) => void list.push(2))
+  await t.throwsAsync(call, { code: 'ERR_HEARSAY_ARGUMENT', message: /REMOVE/ })
+  t.deepEqual(cluster.state.get('kept'), [1])
 })
 
 test('an update of a key that never existed leaves no tombstone', async (t) => {

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import type { Cluster, HearsayError, Held, Leader } from '../../ts/index.js'
+import { type Cluster, type HearsayError, type Held, type Leader, REMOVE } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
@@ -130,7 +130,7 @@ test('updates continue beside a member without room, whose own calls name the ca
   for (const n of [1, 2, 3]) t.is(await (n % 2 ? a : b).state.update('new', increment, patient), n)
   const large = 'x'.repeat(100_000)
   t.is(await a.state.update('large', () => large, patient), large)
-  t.is(await a.state.update('large', () => undefined, patient), undefined)
+  t.is(await a.state.update('large', () => REMOVE, patient), undefined)
   t.is(await full.state.update('old', increment, patient), 2)
   const error = await t.throwsAsync<HearsayError>(
     full.state.update('new', () => t.fail('the function ran'), patient),

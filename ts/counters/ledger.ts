@@ -14,6 +14,7 @@ import { getOrMake } from '../common/maps.js'
 import type { WaitOptions } from '../common/wait.js'
 import type { Inbound } from '../messages/inbound.js'
 import type { State } from '../state/state.js'
+import { REMOVE } from '../state/update.js'
 
 /**
  * How long after a period ends its additions are folded (compacted). This allows 12 hours for a network
@@ -42,7 +43,11 @@ export interface LedgerHost {
    * Like `state.update`, but ignores the quota. Compaction must be able to write its result before it can
    * free space by deleting old entries (N8).
    */
-  update(stateKey: string, change: (old: unknown) => unknown, options?: WaitOptions): Promise<unknown>
+  update(
+    stateKey: string,
+    change: (old: unknown) => Base | number | typeof REMOVE,
+    options?: WaitOptions,
+  ): Promise<unknown>
   inbound: Pick<Inbound, 'entries' | 'get'>
   /** Milliseconds since the Unix epoch. */
   now(): number
@@ -109,11 +114,11 @@ export class Ledger {
     // this member has, while its subtraction survives.
     await Promise.all([...this.read(key).parts.keys()].map((partKey) => state.spread(partKey, wait())))
     let subtracted = 0n
-    const cancel = (old: unknown): Base | undefined => {
+    const cancel = (old: unknown): Base | typeof REMOVE => {
       const [upTo, before] = this.#baseOrDefault(old)
       const sum = -sumOfParts(this.#readParts(key, upTo, Number.POSITIVE_INFINITY))
       subtracted = BigInt(before) - sum
-      return old === undefined && sum === 0n ? undefined : [upTo, String(sum)]
+      return old === undefined && sum === 0n ? REMOVE : [upTo, String(sum)]
     }
     await update(`${key}\0`, cancel, wait())
     return subtracted
@@ -154,10 +159,10 @@ export class Ledger {
     const hasOldParts = this.#partKeys(key).some((partKey) => periodOf(partKey) <= due)
     if (!hasOldParts && !this.#isBaseRemovable(key, this.#readBase(key))) return
     let covered = -1
-    await update(`${key}\0`, (old): Base | undefined => {
+    await update(`${key}\0`, (old): Base | typeof REMOVE => {
       const base = this.#baseOrDefault(old)
       const parts = this.#readParts(key, base[0], due)
-      if (parts.length === 0 && this.#isBaseRemovable(key, base)) return undefined
+      if (parts.length === 0 && this.#isBaseRemovable(key, base)) return REMOVE
       covered = parts.length === 0 ? base[0] : due
       return [covered, String(BigInt(base[1]) + sumOfParts(parts))]
     })

@@ -16,6 +16,7 @@ import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import type { State } from '../state/state.js'
+import { REMOVE } from '../state/update.js'
 import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
 import { hashKey, parseJsonObject, VALUE_PREFIX } from './better-auth/values.js'
 import { hostNumber } from './common/host-number.js'
@@ -200,7 +201,7 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
       let taken: string | null = null
       await state.update(stateKey, (value) => {
         taken = value ?? null
-        return undefined
+        return REMOVE
       })
       return taken
     },

@@ -36,7 +36,14 @@ import { ownValue, sharedValue } from './decoded.js'
 import type { Durability } from './durability.js'
 import { type CheckedFence, type Fence, type FenceOptions, throwFenceLost } from './fence.js'
 import { checkSpread, type Spread, type SpreadOptions, unknownKeyError } from './spread.js'
-import type { CurrentValue, UpdateOptions, Updates } from './update.js'
+import {
+  type CurrentValue,
+  type NextValue,
+  REMOVE,
+  type UpdatedValue,
+  type UpdateOptions,
+  type Updates,
+} from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
 
 /** The result of `state.set`. */
@@ -278,7 +285,7 @@ export class State<S extends SchemaShape = NoSchema> {
    * all live members have it.
    *
    * `change` runs at most once, in this process, on a copy of the newest value. It returns the new value, or
-   * `undefined` to delete the key. It must not be async. If it throws, the value stays and the call rejects
+   * {@link REMOVE} to delete the key. It must not be async. If it throws, the value stays and the call rejects
    * with that error. Updates of one key are linearizable; `set` and `delete` of that key are not ordered with
    * them. Updates need a quorum, as locks do.
    *
@@ -296,11 +303,11 @@ export class State<S extends SchemaShape = NoSchema> {
    * const number = await cluster.state.update('orders', (n = 0) => n + 1)
    * ```
    */
-  async update<K extends KeyOf<S>, R extends ValueOf<S, K> | undefined>(
+  async update<K extends KeyOf<S>, R extends NextValue<S, K>>(
     key: K,
     change: (value: CurrentValue<S, K>) => R,
     options?: UpdateOptions,
-  ): Promise<R> {
+  ): Promise<UpdatedValue<R>> {
     const full = this.#fullKey(key)
     argument(callable, change, 'change')
     const { ttlMs, keepTtl = true, timeoutMs, signal, lock } = argument(updateOptions, options ?? {}, '')
@@ -310,17 +317,19 @@ export class State<S extends SchemaShape = NoSchema> {
       // Copy the input and the output, because the `bytes` codec would share its arrays with the caller.
       const current = before === undefined ? undefined : this.#decode(key, Buffer.from(before))
       const value: unknown = change(current as CurrentValue<S, K>)
-      checkNoPromise(value)
-      const bytes = value === undefined ? undefined : Buffer.from(this.#encode(key, value))
+      const staysMissing = value === undefined && before === undefined
+      if (value === REMOVE || staysMissing) return { value: undefined, bytes: undefined }
+      checkNextValue(value)
+      const bytes = Buffer.from(this.#encode(key, value))
       // Check the size here, so that an oversized value fails only this call, not the others that are batched
       // with it.
-      this.#callWithKey(full, (native) => native.checkWrite(full, bytes?.length ?? 0))
+      this.#callWithKey(full, (native) => native.checkWrite(full, bytes.length))
       return { value, bytes }
     }
     const subject = this.#describeKey(key)
     const run = (): Promise<unknown> =>
       this.#host.updates.run(full, { subject, apply, ttlMs, keepTtl, timeoutMs, signal, fence })
-    return (await this.#host.telemetry.trace('update', this.#namespace, run)) as R
+    return (await this.#host.telemetry.trace('update', this.#namespace, run)) as UpdatedValue<R>
   }
 
   /**
@@ -671,7 +680,14 @@ const updateOptions = object({
   lock,
 })
 
-function checkNoPromise(value: unknown): void {
+function checkNextValue(value: unknown): void {
+  if (value === undefined) {
+    const remedy = 'return the new value, or REMOVE to delete the key'
+    throw new HearsayError(
+      'ERR_HEARSAY_ARGUMENT',
+      `change returned undefined, so nothing was changed: ${remedy}`,
+    )
+  }
   if (!isThenable(value)) return
   // Avoid an unhandled rejection: the caller gets the error below, and nothing else awaits this promise.
   if (types.isPromise(value)) value.catch(() => {})

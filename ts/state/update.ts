@@ -47,6 +47,15 @@ export interface UpdateOptions extends WaitOptions, FenceOptions {
 export type CurrentValue<S extends SchemaShape, K extends string> =
   unknown extends ValueOf<S, K> ? NoSchema : ValueOf<S, K> | undefined
 
+/** Return it from the function of `state.update` to delete the key. */
+export const REMOVE: unique symbol = Symbol.for('hearsay remove')
+
+/** What the function passed to `state.update` returns. It may return `undefined` only if the key has no value. */
+export type NextValue<S extends SchemaShape, K extends string> = ValueOf<S, K> | typeof REMOVE | undefined
+
+/** The value of a key after the function passed to `state.update` has returned `R`. */
+export type UpdatedValue<R> = R extends symbol ? undefined : R
+
 /** @internal One call of `state.update`, with checked arguments. */
 export interface Update {
   /** How errors name the key, such as `'orders'`. */

@@ -21,6 +21,7 @@ import type { Member } from '../../common/member.js'
 import { DELAY_MAX_MS, performance, sleep } from '../../common/timers.js'
 import { signal, type Wait, type WaitOptions } from '../../common/wait.js'
 import { hostOf, type State } from '../../state/state.js'
+import { REMOVE } from '../../state/update.js'
 import type { StateChange } from '../../state/watchers.js'
 import { directoryId, savedDirectoryId } from './directory.js'
 import { listRosterMembers } from './members.js'
@@ -311,9 +312,9 @@ export class Roster extends EventEmitter<RosterEvents> {
   }
 
   async #update(change: (record: RosterRecord) => RosterRecord, wait: WaitOptions): Promise<void> {
-    const apply = (value: unknown): RosterRecord | undefined => {
+    const apply = (value: unknown): RosterRecord | typeof REMOVE => {
       const changed = change(parseRecord(value, this.#name))
-      return changed === EMPTY_RECORD ? undefined : changed
+      return changed === EMPTY_RECORD ? REMOVE : changed
     }
     await this.#state.update(this.#key, apply, wait)
     this.#refresh()
