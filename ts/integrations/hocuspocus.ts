@@ -52,8 +52,10 @@ const REMOTE_ORIGIN = { source: 'local' } as const
 /** Transaction origins for remote changes that must not trigger a database write, in Hocuspocus 4 and 3. */
 const SKIP_STORE_ORIGIN = { source: 'local', skipStoreHooks: true } as const
 const SKIP_STORE_ORIGIN_V3 = '__hocuspocus__redis__origin__'
+/** The origin of remote cursors. Only with this source does Hocuspocus 4 detach a cursor from its old connection. */
+const CURSOR_ORIGIN = { source: 'redis' } as const
 const isRemote = (origin: unknown): boolean =>
-  [REMOTE_ORIGIN, SKIP_STORE_ORIGIN, SKIP_STORE_ORIGIN_V3].includes(origin as never)
+  [REMOTE_ORIGIN, SKIP_STORE_ORIGIN, SKIP_STORE_ORIGIN_V3, CURSOR_ORIGIN].includes(origin as never)
 /**
  * When saving a document: the maximum time to wait for its lock, and also the maximum time to hold the lock.
  */
@@ -425,7 +427,7 @@ export class HearsayDocuments implements Extension {
       open.context = step === UPDATE ? (context ?? open.context) : (open.context ?? context)
       const message = new this.#module.IncomingMessage(bytes)
       message.writeVarString(message.readVarString())
-      const origin = this.#originFor(document)
+      const origin = step === undefined ? CURSOR_ORIGIN : this.#originFor(document)
       const receiver = new this.#module.MessageReceiver(message, origin as never)
       const apply = (): unknown => receiver.apply(document, undefined, (reply) => void replies.push(reply))
       if (step === STATE_VECTOR) await withPendingChangesHidden(document, apply)
