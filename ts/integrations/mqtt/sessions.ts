@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util'
 import { spreadToAll } from '../../any-cluster.js'
 import { attempt, HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
@@ -165,7 +164,8 @@ export class Sessions {
     const key = SESSION_PREFIX + hash(client)
     const old = this.#store.inbound.get(key, isSession)?.subscriptions ?? []
     const subscriptions = change(old)
-    if (isDeepStrictEqual(old, subscriptions)) return
+    // Compare as JSON, because aedes passes undefined fields, which the stored subscriptions lack.
+    if (JSON.stringify(old) === JSON.stringify(subscriptions)) return
     if (subscriptions.length > Math.max(old.length, this.#subscriptionsMax)) {
       const text = `an MQTT session can have at most ${this.#subscriptionsMax} subscriptions, got ${subscriptions.length}`
       throw new HearsayError(
