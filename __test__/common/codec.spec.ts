@@ -92,6 +92,8 @@ test('the JSON codec rejects values that JSON would drop or change, and names th
     else t.is(encode('json-lenient', 'the value', value), text)
     t.throws(() => encode('json', 'the value', value), { code: 'ERR_HEARSAY_CODEC', message })
   }
+  for (const bytes of [Buffer.from('a'), new Uint8Array(1)])
+    t.throws(() => encode('json', 'the value', bytes), { message: /codec: 'bytes'/ })
   const cycle: unknown[] = []
   cycle.push(cycle, 1n)
   t.throws(() => encode('json', 'the value', cycle), { code: 'ERR_HEARSAY_CODEC', message: /circular/ })
@@ -108,7 +110,7 @@ test('the JSON codec rejects values that JSON would drop or change, and names th
   const taken = [
     new Date(0),
     new URL('http://a.test'),
-    Buffer.from('a'),
+    { hash: Buffer.from('a') },
     new Point(),
     new Money(),
     new Ping(),

@@ -93,10 +93,7 @@ const attributesOf = (name: string) =>
  */
 function everyCall<T>(from: Cluster, to: Cluster, read: (payload: unknown) => T) {
   const seen: T[] = []
-  const note = (payload: unknown): Buffer => {
-    seen.push(read(payload))
-    return Buffer.from('ok')
-  }
+  const note = (payload: unknown): void => void seen.push(read(payload))
   to.subscribe('topic', note)
   to.respond('topic', note)
   return async (payload: unknown = null): Promise<T[]> => {

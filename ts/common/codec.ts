@@ -54,6 +54,8 @@ export class JsonText {
 }
 
 const LENIENT_HINT = "; convert it, or use the codec 'json-lenient', which encodes as JSON.stringify does"
+const TEXT_HINT = "; convert it to a string, as with toString('utf8') or toString('base64')"
+const BYTES_HINT = `${TEXT_HINT}, or use a namespace with codec: 'bytes'`
 
 /** Whether a class defines getters. Returns false for `Object.prototype`, despite its `__proto__` getter. */
 function hasGetters(prototype: object): boolean {
@@ -163,7 +165,14 @@ function encodeLenientJson(what: string, value: unknown): string {
  * Encodes a value as the codec `json` does. `hint` is appended to the error if `JSON.stringify` would accept
  * the value.
  */
-export function encodeJson(what: string, value: unknown, hint = ''): string {
+export function encodeJson(what: string, value: unknown, hint = '', bytesHint: string = TEXT_HINT): string {
+  // A `Buffer` has a `toJSON` method, but would come back as a plain object.
+  if (types.isUint8Array(value))
+    throw codecError(
+      what,
+      'encoded',
+      new Error(`JSON cannot represent ${value.constructor.name}${bytesHint}`),
+    )
   let text: string | undefined
   let cause: unknown
   let loss: ReturnType<typeof findJsonLoss>
@@ -185,7 +194,8 @@ export function encodeJson(what: string, value: unknown, hint = ''): string {
 
 /** Encodes a value or payload; `what` names it in an error. Throws `ERR_HEARSAY_CODEC`. */
 export function encode(codec: Codec, what: string, value: unknown): string | Uint8Array {
-  if (codec === 'json') return value instanceof JsonText ? value.text : encodeJson(what, value, LENIENT_HINT)
+  if (codec === 'json')
+    return value instanceof JsonText ? value.text : encodeJson(what, value, LENIENT_HINT, BYTES_HINT)
   if (codec === 'json-lenient') return encodeLenientJson(what, value)
   let bytes: unknown = value
   if (codec !== 'bytes') {
