@@ -112,7 +112,10 @@ test('a limit that is not numeric rejects requests instead of allowing all, and 
   await t.throwsAsync(store.increment('a'), optionError('limit'))
 
   const app = Fastify()
-  await app.register(fastifyRateLimit, { max: () => Number.NaN, store: fastifyStore(cluster) })
+  await app.register(fastifyRateLimit, {
+    max: () => Number.NaN,
+    store: fastifyStore(cluster, { prefix: 'max:' }),
+  })
   t.regex((await app.get('/', async () => 'page').inject('/')).json().message, /^max must be/)
 })
 
@@ -138,7 +141,10 @@ test('a limiter with an invalid window fails each request with an error that nam
   const auth = hearsayStorage(cluster)
   let timeWindow: number
   const app = Fastify()
-  await app.register(fastifyRateLimit, { timeWindow: () => timeWindow, store: fastifyStore(cluster) })
+  await app.register(fastifyRateLimit, {
+    timeWindow: () => timeWindow,
+    store: fastifyStore(cluster, { prefix: 'window:' }),
+  })
   app.get('/', async () => 'page')
   for (const invalid of [Number.NaN, undefined, '', '1 minute'] as never[]) {
     const store = new HearsayStore(cluster)
@@ -157,7 +163,8 @@ test('express-rate-limit does not start with an invalid window or limit, and sta
     rateLimit({ store, validate: false, logger: { error() {}, warn() {} }, ...options } as never)
   t.throws(() => create({ windowMs: Number.NaN }), optionError('windowMs'))
   t.throws(() => create({ limit: Number.NaN }), optionError('limit'))
-  for (const options of [{ windowMs: undefined }, { windowMs: '60000', limit: () => 5 }]) {
+  t.throws(() => create({ limit: () => 5 }), { message: /prefix/ })
+  for (const options of [{ windowMs: undefined }, { windowMs: '60000', limit: 5 }]) {
     const limiter = create(options)
     await store.increment('corrected')
     await limiter.resetKey('corrected')

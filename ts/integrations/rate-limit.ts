@@ -17,6 +17,7 @@ import {
   fixedLimitOf,
   limitOf,
   type RateLimitOptions,
+  requirePrefixIfComputed,
   windowMsOf,
 } from './rate-limit/options.js'
 
@@ -82,6 +83,7 @@ export class HearsayStore {
   init({ windowMs, limit }: { windowMs: number; limit?: unknown }): void {
     this.#initError = undefined
     try {
+      requirePrefixIfComputed(this.#prefixOption, limit)
       this.#limit = fixedLimitOf(limit, 'limit')
       this.#windowMs = windowMsOf(windowMs, 'windowMs')
     } catch (error) {
@@ -166,6 +168,8 @@ export interface FastifyLimiter {
   max?: unknown
   /** The length of a window. */
   timeWindow?: unknown
+  /** The store that was passed to `createRateLimit` or `rateLimit`. */
+  store?: unknown
   /** The route, for a per-route limiter. */
   routeInfo?: { method?: string | string[]; url?: string } | undefined
 }
@@ -199,7 +203,7 @@ export interface FastifyStore {
  * Creates a store class for `@fastify/rate-limit` that counts hits across all servers.
  *
  * Each route counts separately. Limiters from `createRateLimit` or `rateLimit` share their counts if `max`
- * and `timeWindow` are equal.
+ * and `timeWindow` are equal. If either is a function, pass that limiter a `store` with a `prefix`.
  *
  * @throws `ERR_HEARSAY_OPTION`, also from the plugin if it cannot parse a `timeWindow`.
  * @example
@@ -223,10 +227,12 @@ export function fastifyStore(
   const counters = countingOn(cluster, keysMax)
 
   return class Store implements FastifyStore {
+    static readonly prefix = options.prefix
     readonly #over: OverLimitPolicy
     readonly #prefix: string
 
     constructor(limiter: FastifyLimiter, route = '') {
+      if (route === '') requirePrefixIfComputed(options.prefix, limiter.max, limiter.timeWindow)
       const defaultPrefix = defaultFastifyPrefixOf(limiter)
       this.#over = overLimitPolicyOf(limiter)
       this.#prefix = (options.prefix ?? defaultPrefix) + route
@@ -247,9 +253,11 @@ export function fastifyStore(
     child(route: object): FastifyStore {
       const limiter: FastifyLimiter = route
       const { method = '', url = '' } = limiter.routeInfo ?? {}
-      // Limiters from `fastify.createRateLimit()` have no route. Those with equal limits share their counts.
-      const own = url === '' ? `${limiter.max}/${limiter.timeWindow}` : `${method} ${url}`
-      return new Store(limiter, `${own} `)
+      if (url !== '') return new Store(limiter, `${method} ${url} `)
+      // Limiters from `fastify.createRateLimit()` have no route, and the plugin ignores their option `store`.
+      const { prefix } = (limiter.store ?? {}) as RateLimitOptions
+      requirePrefixIfComputed(prefix, limiter.max, limiter.timeWindow)
+      return new Store(limiter, prefix ?? `${limiter.max}/${limiter.timeWindow} `)
     }
 
     #count(act: CounterOp, key: string, callback: FastifyCallback, timeWindow: number, max: number): void {

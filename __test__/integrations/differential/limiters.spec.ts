@@ -128,7 +128,7 @@ async function fastifyServer(options: Untyped, route: Untyped) {
   app.get('/a', () => '').get('/b', () => '')
   for (const url of ['/c', '/d']) app.get(url, { config: { rateLimit: route } }, () => '')
   // Difference: limiters of `createRateLimit` with equal limits share their counts. So there is only one.
-  const check = app.createRateLimit(route) as Untyped
+  const check = app.createRateLimit({ ...route, store: options.store }) as Untyped
   return async ([name, key, argument]: Call) => {
     const request = { key, routeOptions: {} }
     if (name === 'check') return check(request, argument)

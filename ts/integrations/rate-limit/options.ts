@@ -1,4 +1,5 @@
 import { knownOptions, wrong } from '../../common/check.js'
+import { HearsayError } from '../../common/errors.js'
 import { TTL_MAX_MS } from '../../common/ttl.js'
 import { hostNumber, numberOrDefault, optionalTimeoutMs } from '../common/host-number.js'
 
@@ -7,7 +8,7 @@ export interface RateLimitOptions {
   /**
    * A prefix for all keys. Limiters with the same prefix share their counts. By default, the prefix is the limiter's
    * window and limit, or a NestJS throttler's name. Set it to separate two equal limiters, or to keep the counts
-   * when a limit changes.
+   * when a limit changes. It is required if a function computes the limit or the window, except in NestJS.
    */
   prefix?: string | undefined
   /**
@@ -37,6 +38,14 @@ export const DEFAULT_WINDOW_MS = 60_000
  */
 export const defaultPrefixOf = (windowMs: number | undefined, limit: number | undefined): string =>
   `${windowMs ?? ''}${limit === undefined ? '' : `/${limit}`}:`
+
+/** Throws `ERR_HEARSAY_OPTION` if a function computes a limit or window, because no default prefix can tell two apart. */
+export function requirePrefixIfComputed(prefix: string | undefined, ...settings: unknown[]): void {
+  if (prefix !== undefined || !settings.some((setting) => typeof setting === 'function')) return
+  const cause =
+    'a function computes the limit or window of this limiter, so it would share its counts with others'
+  throw new HearsayError('ERR_HEARSAY_OPTION', `${cause}. Give it a \`store\` of its own, with a \`prefix\``)
+}
 
 /** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an unknown or invalid option. */
 export function checkOptions(options: RateLimitOptions): {
