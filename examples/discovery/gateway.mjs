@@ -1,18 +1,14 @@
-// A gateway that passes requests to the members with the tag `role: orders`, in turn.
+// A gateway that passes requests to the members with the tag `role: orders`.
 import { once } from 'node:events'
 import express from 'express'
 import { Cluster } from 'hearsay'
 import { ready, seeds } from '../processes.mjs'
 
 const cluster = await Cluster.start({ seeds: seeds(), tags: { role: 'gateway' } })
-let turn = 0
 
 const app = express()
 app.get('/orders', async (_request, response) => {
-  const servers = cluster.members({ liveness: 'alive' }).filter(({ tags }) => tags.role === 'orders')
-  turn++
-  for (const index of servers.keys()) {
-    const { tags } = servers[(turn + index) % servers.length]
+  for (const { tags } of cluster.discover({ tags: { role: 'orders' } })) {
     try {
       const answer = await fetch(`${tags.url}/orders`, { signal: AbortSignal.timeout(5_000) })
       return response.status(answer.status).send(await answer.text())

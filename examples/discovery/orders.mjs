@@ -17,8 +17,7 @@ const cluster = await Cluster.start({
 })
 
 void stopRequested.then(async () => {
-  await cluster.updateTags({ role: 'ending' }) // now gateways send no requests here
-  await cluster.shutdown({ server, delayMs: 1_000 }) // serves those that are on their way, closes HTTP, leaves
+  await cluster.shutdown({ server, delayMs: 1_000 }) // gateways now prefer the other servers
   process.exit(0)
 })
 ready('http', server, cluster)

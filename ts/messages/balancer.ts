@@ -267,14 +267,32 @@ export class LoadBalancer {
     })
   }
 
+  /** See `Cluster.discover`. */
+  discover(selector: AnyMember): Member[] {
+    const { tags = {} } = checkSelector(selector, 'discover')
+    this.#readMembers(performance.now())
+    const blocked = this.#host.view.reports()
+    // A draining member answers or refuses at once. The other two kinds make the caller wait.
+    const rankOf = ({ name, liveness, tags }: Member): number =>
+      liveness === 'suspect' ? 3 : blocked.has(name) ? 2 : DRAINING_TAG in tags ? 1 : 0
+    return this.#members
+      .filter((member) => hasTags(member, tags))
+      .map((member) => ({ member, order: rankOf(member) + this.#host.random() }))
+      .sort((a, b) => a.order - b.order)
+      .map(({ member }) => member)
+  }
+
+  #readMembers(now: number): void {
+    if (now <= this.#membersReadAt + MEMBER_LIST_TTL_MS) return
+    this.#membersReadAt = now
+    this.#membersVersion++
+    // This fails only if the member has stopped, in which case `end` is called next.
+    this.#members = attempt(() => this.#host.members()) ?? this.#members
+  }
+
   /** The live members that match the group's tags. The list is rebuilt if the membership may have changed. */
   #candidates(group: MemberGroup, now: number): readonly Candidate[] {
-    if (now > this.#membersReadAt + MEMBER_LIST_TTL_MS) {
-      this.#membersReadAt = now
-      this.#membersVersion++
-      // This fails only if the member has stopped, in which case `end` is called next.
-      this.#members = attempt(() => this.#host.members()) ?? this.#members
-    }
+    this.#readMembers(now)
     if (group.membersVersion === this.#membersVersion) return group.candidates
     const zone = this.#members.find(({ name }) => name === this.#host.name)?.zone
     const known = new Map(group.candidates.map((candidate) => [candidate.name, candidate]))

@@ -3,6 +3,7 @@ import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { checkName } from '../common/check.js'
 import { callAddon, codeOf, copyWithCurrentStack, stoppedError, traced } from '../common/errors.js'
 import type { Outcome } from '../common/latencies.js'
+import type { Member } from '../common/member.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import type { Telemetry } from '../common/telemetry.js'
 import { performance } from '../common/timers.js'
@@ -224,6 +225,11 @@ export class MessageRouter {
   /** The topics that have subscribers and those that have a responder, by their names on the wire. */
   listenedTopics(): TopicMap[] {
     return [this.#subscriptions.topics, this.#responders.topics]
+  }
+
+  /** See `Cluster.discover`. */
+  discover(selector: AnyMember): Member[] {
+    return this.#balancer.discover(selector)
   }
 
   /** Makes the next load-balanced request read the member list again. */
