@@ -17,9 +17,7 @@ const evaluate = (code: string, scope: object = {}) =>
 test("the ring's recipe fails no request while its workers are replaced", async (t) => {
   const recipe = listingsOf('docs/guides/ring.md').find(({ code }) => code.includes('routeToWorkers'))
   const functions = recipe?.code.split('const fetchFeed')[0]
-  const { startWorker, stopWorker, routeToWorkers } = evaluate(
-    `${functions}; return { startWorker, stopWorker, routeToWorkers }`,
-  )
+  const { startWorker, routeToWorkers } = evaluate(`${functions}; return { startWorker, routeToWorkers }`)
   await using tc = await createSteadyCluster(3)
   const [front, ...old] = tc.clusters as [Cluster, Cluster, Cluster]
   const fetchFeed = routeToWorkers(front)
@@ -38,7 +36,7 @@ test("the ring's recipe fails no request while its workers are replaced", async 
     fetchMore(30)
     await Promise.all(answers)
     await startWorker(next)
-    await stopWorker(worker)
+    await worker.shutdown({ delayMs: 2_000 })
   }
   clearInterval(timer)
   const results = new Set((await Promise.all(answers)).map((answer) => answer.replace(/^feed:\d+ by /, '')))

@@ -110,6 +110,14 @@ export function hasTags(
   return Object.entries(wanted).every(([tag, value]) => Object.hasOwn(tags, tag) && tags[tag] === value)
 }
 
+/** The members that have these tags. Those that are shutting down are left out, unless all of them are. */
+export function selectByTags(members: readonly Member[], tags: MemberFilter['tags'] = {}): Member[] {
+  if (Object.keys(tags).length === 0) return [...members]
+  const matching = members.filter((member) => hasTags(member, tags))
+  const staying = matching.filter((member) => !(DRAINING_TAG in member.tags))
+  return staying.length > 0 ? staying : matching
+}
+
 /** @internal Whether no other member is live. Unlike `size === 1`, this is also correct during a leave. */
 export function isAlone(cluster: { readonly self: Member; members(): Member[] }): boolean {
   const own = cluster.self.id

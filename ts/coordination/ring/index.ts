@@ -16,7 +16,7 @@ import {
 } from '../../common/check.js'
 import { bindListeners } from '../../common/context.js'
 import { attempt, callAddon, fromNative } from '../../common/errors.js'
-import { filterTags, hasTags, type Member } from '../../common/member.js'
+import { filterTags, type Member, selectByTags } from '../../common/member.js'
 import { TAGS_IN_FILTER_HINT } from '../../members/filter.js'
 import { binding, type NativeRing, type RingEntry } from '../../native.js'
 import { assignKeys, readKeys } from './assign.js'
@@ -295,9 +295,8 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
 
   /** @internal Rebuilds the ring for these members. */
   update(members: readonly Member[]): void {
-    const entries = members
-      .filter((member) => hasTags(member, this.#options.filter?.tags))
-      .map((member) => ({ ...this.#ringEntryOf(member), id: member.id }))
+    const selected = selectByTags(members, this.#options.filter?.tags)
+    const entries = selected.map((member) => ({ ...this.#ringEntryOf(member), id: member.id }))
     const wanted = new Map(entries.map((entry) => [entry.name, entry]))
     const removed = missingFrom(wanted, this.#entries)
     const changed = entries.filter(({ name, id, weight, zone }) => {

@@ -21,7 +21,10 @@ export interface RingMember {
 
 /** Options of `cluster.ring`. Members agree on owners only if they use the same options. */
 export interface RingOptions extends HashRingOptions {
-  /** Includes only members that have all these tags. Default: all live members. */
+  /**
+   * Includes only members that have all these tags. One that calls `shutdown` is removed at once, unless all are
+   * shutting down. Default: all live members, until they have left.
+   */
   filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
   /**
    * The tag that holds a member's weight, above 0 and at most 1,000. Any other value counts as 1, with a
