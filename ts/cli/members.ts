@@ -1,12 +1,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../common/errors.js'
-import type { Member } from '../common/member.js'
+import { isLive, type Member } from '../common/member.js'
 import { formatUtc, plain } from '../common/plain.js'
 import { forceLeaveAdvice, PHI_OVERDUE } from '../health/force-leave.js'
-import type { DescribedMember as Shown } from '../operation/http/members.js'
+import type { DescribedMember } from '../operation/http/members.js'
 import { CommandFailed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
 import { type Cell, paint, type Tone, table } from './text.js'
+
+type Shown = DescribedMember & { readonly version?: string | undefined }
 
 const LIVENESS_TONES: Readonly<Record<Member['liveness'], Tone>> = {
   alive: 'good',
@@ -66,6 +68,19 @@ async function selectMembers(context: Context): Promise<Shown[]> {
   return members.filter(matches)
 }
 
+/** Adds each live member's version of hearsay, from the reports that the live page uses. */
+async function withVersions({ client }: Context, members: readonly Shown[]): Promise<Shown[]> {
+  const versions = new Map<unknown, string | undefined>()
+  // The first round of reports is incomplete if it began for another client.
+  let rounds = 0
+  for await (const { type, data } of client.stream('v1/events', { query: [['samples', '']] })) {
+    if (type === 'report') versions.set(data.from, (data.value as { version: string } | undefined)?.version)
+    if (type !== 'reported') continue
+    if (++rounds === 2 || members.filter(isLive).every(({ name }) => versions.has(name))) break
+  }
+  return members.map((member) => ({ ...member, version: versions.get(member.name) }))
+}
+
 /** A member's status and its colour. An overdue member is not green, though it is still listed as alive. */
 export function statusCell({ liveness, replaced, blocked, phi }: Shown): Cell {
   if (replaced) return ['dead (replaced)', 'soft']
@@ -76,6 +91,7 @@ export function statusCell({ liveness, replaced, blocked, phi }: Shown): Cell {
 function renderMemberTable(members: readonly Shown[], { args, colour }: Context): string {
   const detailed = args.flag('detailed')
   const dated = members.some(({ goneAt }) => goneAt !== undefined)
+  const versioned = members.some(({ version }) => version !== undefined)
   const headings = [
     'NAME',
     'ADDRESS',
@@ -83,6 +99,7 @@ function renderMemberTable(members: readonly Shown[], { args, colour }: Context)
     'PHI',
     ...(dated ? ['SINCE'] : []),
     ...(detailed ? ['ID', 'GENERATION', 'INCARNATION'] : []),
+    ...(versioned ? ['VERSION'] : []),
     'TAGS',
   ]
   const rows = members.map((member): Cell[] => [
@@ -92,6 +109,7 @@ function renderMemberTable(members: readonly Shown[], { args, colour }: Context)
     member.phi === null ? '-' : member.phi.toFixed(1),
     ...(dated ? [member.goneAt === undefined ? '' : formatUtc(member.goneAt)] : []),
     ...(detailed ? [member.id, String(member.generation), String(member.incarnation)] : []),
+    ...(versioned ? [plain(member.version ?? '-')] : []),
     Object.entries(member.tags)
       .map(([key, value]) => plain(`${key}=${value}`))
       .join(' '),
@@ -125,7 +143,8 @@ export const members: Command = {
   options: MEMBER_LIST_OPTIONS,
   details: COLUMNS_HELP,
   async run(context) {
-    const found = await selectMembers(context)
+    const selected = await selectMembers(context)
+    const found = context.args.flag('detailed') ? await withVersions(context, selected) : selected
     context.output(found, renderMemberTable(found, context))
     // Use stderr, because stdout may be piped to another program.
     if (!context.json) process.stderr.write(deadMemberAdvice(found))
