@@ -1,5 +1,5 @@
-import { EventEmitter } from 'node:events'
 import { rejectOptions } from '../common/check.js'
+import { Emitter } from '../common/emitter.js'
 import type {
   AnswerOf,
   BareQueryOf,
@@ -271,6 +271,4 @@ type MessagingClass<Base> = abstract new <S extends SchemaShape = NoSchema>(
 /** The base class of `Namespace`. */
 export const MessagingObject: MessagingClass<unknown> = withMessaging(Object) as never
 /** The base class of `Cluster`. */
-export const MessagingEmitter: MessagingClass<EventEmitter<ClusterEvents>> = withMessaging(
-  EventEmitter,
-) as never
+export const MessagingEmitter: MessagingClass<Emitter<ClusterEvents>> = withMessaging(Emitter) as never

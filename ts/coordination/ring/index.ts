@@ -1,4 +1,3 @@
-import { EventEmitter } from 'node:events'
 import type { NativeEvent } from '../../addon/packed.js'
 import {
   above,
@@ -15,6 +14,7 @@ import {
   wrongArgument,
 } from '../../common/check.js'
 import { bindListeners } from '../../common/context.js'
+import { Emitter } from '../../common/emitter.js'
 import { attempt, callAddon, fromNative } from '../../common/errors.js'
 import { filterTags, type Member, selectByTags } from '../../common/member.js'
 import { TAGS_IN_FILTER_HINT } from '../../members/filter.js'
@@ -220,7 +220,7 @@ export interface ClusterRingEvents {
  * Members with the same member list and options have the same ring. A suspect member keeps its keys. The ring
  * stops changing after `close` or when this member stops.
  */
-export class ClusterRing extends EventEmitter<ClusterRingEvents> {
+export class ClusterRing extends Emitter<ClusterRingEvents> {
   readonly #ring: Ring
   readonly #onClose: (ring: ClusterRing) => void
   readonly #options: RingOptions

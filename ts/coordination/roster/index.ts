@@ -4,7 +4,6 @@
 // Each member reports its finished copy in an ephemeral key of its own. A change thus takes two atomic updates,
 // whatever the number of members.
 
-import { EventEmitter } from 'node:events'
 import {
   argument,
   callable,
@@ -16,6 +15,7 @@ import {
   wrongArgument,
 } from '../../common/check.js'
 import { bindListeners } from '../../common/context.js'
+import { Emitter } from '../../common/emitter.js'
 import { attempt, codeOf, fromNative, HearsayError, throwLater } from '../../common/errors.js'
 import type { Member } from '../../common/member.js'
 import { DELAY_MAX_MS, performance, sleep } from '../../common/timers.js'
@@ -122,7 +122,7 @@ const describeKey = (key: string): string => `the roster ${show(key.slice(0, key
  * and keep the last valid one. Changes then reject with `ERR_HEARSAY_CODEC`, until you restore the namespace
  * `hearsay/rosters` from a backup.
  */
-export class Roster extends EventEmitter<RosterEvents> {
+export class Roster extends Emitter<RosterEvents> {
   readonly #host: RosterHost
   readonly #state: State
   readonly #name: string
