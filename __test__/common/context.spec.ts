@@ -45,7 +45,7 @@ test('each callback runs in the async context in which it was registered', async
 
 test('bound listeners are removed, counted and listed by their original function', (t) => {
   class Emitter extends EventEmitter {}
-  bindListeners(Emitter.prototype)
+  bindListeners(Emitter.prototype, ['a', 'self'])
   const emitter = new Emitter()
   const calls: unknown[] = []
   const listener = (...args: unknown[]): unknown => calls.push(args)

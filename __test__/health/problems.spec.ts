@@ -150,31 +150,13 @@ test('store-full says whether the member is missing keys of its peers', async (t
   t.regex((await problem(c, 'store-full')).message, /^the store is full: new keys are rejected$/)
 })
 
-test('on() rejects a misspelled event name, but accepts custom events', async (t) => {
+test('on() of a cluster, a ring and a roster rejects an unknown event name', async (t) => {
   await using a = await Cluster.start()
-  const add = (name: string) => a.on(name as 'ready', () => {})
-  for (const name of ['memberdied', 'member-died', 'memberDead', 'partitionHealled', 'Ready'])
-    t.throws(
-      () => add(name),
-      { code: 'ERR_HEARSAY_ARGUMENT', message: /^there is no event '.*'; did you mean '\w+'\?$/ },
-      name,
-    )
-  t.throws(() => a.once('memberleft' as 'memberLeft', () => {}), { message: /did you mean 'memberLeft'/ })
-  for (const name of ['memberDied', 'mine', 'read', 'close']) t.notThrows(() => add(name), name)
-})
-
-test('on() warns once of the event names of other libraries, and still calls their listeners', async (t) => {
-  const { stdout, stderr } = await child(`
-    const cluster = await Cluster.start()
-    for (const name of ['join', 'join', 'node-down', 'message', 'mine']) cluster.once(name, console.log)
-    cluster.emit('message', 'own')
-    await cluster.stop()`)
-  t.is(stdout, 'own\n')
-  t.deepEqual(stderr.match(/(?<=never emits ).*/g), [
-    "'join'; did you mean cluster.on('memberJoined')?",
-    "'node-down'; did you mean cluster.on('memberDied')?",
-    "'message'; did you mean cluster.subscribe(topic, listener) or respond(topic, responder)?",
-  ])
+  for (const emitter of [a, a.ring(), a.roster('users')] as NodeJS.EventEmitter[]) {
+    for (const name of ['memberDead', 'changed', 'join'])
+      t.throws(() => emitter.once(name, () => {}), { code: 'ERR_HEARSAY_ARGUMENT', message: /no event/ })
+    for (const name of ['error', 'newListener', Symbol()]) t.notThrows(() => emitter.on(name, () => {}))
+  }
 })
 
 test('the timeout error of ready() says why the member cannot join', async (t) => {

@@ -1,5 +1,6 @@
 import { AsyncResource } from 'node:async_hooks'
 import type { EventEmitter } from 'node:events'
+import { HearsayError } from './errors.js'
 import { outsideTrace } from './untraced.js'
 
 type Listener = (...args: unknown[]) => unknown
@@ -26,14 +27,20 @@ const boundWrappers = new WeakMap<Listener, Listener>()
 
 /**
  * Patches an emitter class, so that each listener runs in the async context in which it was added, but
- * outside its trace. `off` and `listeners` still take and return the user's own functions. `check` throws for
- * an invalid event name.
+ * outside its trace. `off` and `listeners` still take and return the user's own functions. Adding a listener
+ * throws unless its event is in `events`, because it would never be called.
  */
-export function bindListeners(prototype: EventEmitter, check: (name: unknown) => void = () => {}): void {
+export function bindListeners(prototype: EventEmitter, events: readonly string[]): void {
+  // `events.once` and `events.on` listen for `error` on any emitter.
+  const allowed = new Set([...events, 'error', 'newListener', 'removeListener'])
   const { on, prependListener, removeListener } = prototype
   const binding = (add: typeof on) =>
     function (this: EventEmitter, name: string | symbol, listener: Listener & { listener?: Listener }) {
-      check(name)
+      if (typeof name === 'string' && !allowed.has(name))
+        throw new HearsayError(
+          'ERR_HEARSAY_ARGUMENT',
+          `there is no event '${name}', only ${events.join(', ')}`,
+        )
       // Pass an invalid listener through, so that Node.js throws its usual error.
       if (typeof listener !== 'function') return add.call(this, name, listener)
       const inContext = bound(function (this: unknown, ...args: unknown[]) {

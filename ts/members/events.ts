@@ -1,6 +1,5 @@
 import { MemberEvent, type NativeEvent } from '../addon/packed.js'
 import type { PartitionHealed } from '../addon/reader.js'
-import { closestName, distance, show, warnOnce } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import type { LogLevel } from '../common/log.js'
 import type { Member } from '../common/member.js'
@@ -129,33 +128,6 @@ type EventFields<A> = A extends Member
 export type ClusterEvent = {
   [K in keyof ClusterEvents]: { type: K } & EventFields<ClusterEvents[K][0]>
 }[keyof ClusterEvents]
-
-/** Event names that users guess or know from other libraries, in lower case, by what to use instead. */
-const GUESSED_EVENTS: Readonly<Record<string, RegExp>> = {
-  "on('memberJoined')": /^(?:member|node|peer)?(?:join|joined|add|added|up|online)$/,
-  "on('memberLeft')": /^(?:member|node|peer)?(?:leave|left|remove|removed)$/,
-  "on('memberDied')": /^(?:member|node|peer)?(?:dead|death|died|fail|failed|faulty|down|offline)$/,
-  "on('memberSuspected')": /^(?:member|node|peer)?suspect(?:ed)?$/,
-  'subscribe(topic, listener) or respond(topic, responder)': /^(?:message|broadcast|request|query)$/,
-  "state.watch(prefix) or on('memberUpdated')": /^(?:change|changed|update|updated)$/,
-}
-
-/**
- * Throws for a likely misspelling of an event name, whose listener would never be called. Other unknown names
- * are allowed, for the application's own events, but a name that other libraries use gets a warning.
- */
-export function checkEventName(name: unknown): void {
-  if (typeof name !== 'string' || Object.hasOwn(EVENTS, name)) return
-  const meant = closestName(name, Object.keys(EVENTS))
-  const letters = name.replace(/[^a-z]/gi, '').toLowerCase()
-  if (letters === meant.toLowerCase() || (meant.length >= 8 && distance(name, meant) <= 2)) {
-    const text = `there is no event '${name}'; did you mean '${meant}'?`
-    throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
-  }
-  const [instead] = Object.entries(GUESSED_EVENTS).find(([, pattern]) => pattern.test(letters)) ?? []
-  if (instead === undefined) return
-  warnOnce(`event ${letters}`, () => `a cluster never emits ${show(name)}; did you mean cluster.${instead}?`)
-}
 
 /** Converts an addon event to a public one; undefined if the event is internal. */
 export function toClusterEvent(event: NativeEvent): ClusterEvent | undefined {

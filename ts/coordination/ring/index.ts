@@ -335,7 +335,7 @@ export class ClusterRing extends Emitter<ClusterRingEvents> {
   }
 }
 
-bindListeners(ClusterRing.prototype)
+bindListeners(ClusterRing.prototype, ['change'])
 
 /** Reads a member's weight from a tag. An invalid weight counts as 1, because all members must build one ring. */
 function parseWeight(name: string, tags: Member['tags'], weightTag: string): number {

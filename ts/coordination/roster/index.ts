@@ -402,4 +402,4 @@ export class Roster extends Emitter<RosterEvents> {
   }
 }
 
-bindListeners(Roster.prototype)
+bindListeners(Roster.prototype, ['change'])
