@@ -91,12 +91,16 @@ export class Leaders {
   }
 
   /** See `Cluster.watchLeader`. */
-  watch(space: string, task: string, options?: LoopOptions): AsyncIterableIterator<LeaderChange> {
+  watch(
+    space: string,
+    task: string,
+    options?: LoopOptions,
+  ): AsyncIterableIterator<LeaderChange> & AsyncDisposable {
     checkKey(task, 'task')
     const changes = this.#namespace().state.watch(taskKeyPrefix(space, task), options)
     let last: LeaderChange | undefined
     let isClosed = false
-    const iterator: AsyncIterableIterator<LeaderChange> = {
+    const iterator: AsyncIterableIterator<LeaderChange> & AsyncDisposable = {
       next: async () => {
         // Yield the current leader without waiting for a change, unless the loop is already closed or
         // aborted.
@@ -117,6 +121,7 @@ export class Leaders {
         return { done: true, value: undefined }
       },
       [Symbol.asyncIterator]: () => iterator,
+      [Symbol.asyncDispose]: async () => void (await iterator.return?.()),
     }
     return iterator
   }

@@ -398,8 +398,8 @@ export class State<S extends SchemaShape = NoSchema> {
   watch<const P extends string = string>(
     prefix?: P,
     options?: WatchOptions,
-  ): AsyncIterableIterator<StateChange<KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>>> {
-    return this.#watch(prefix ?? '', options) as AsyncIterableIterator<never>
+  ): AsyncIterableIterator<StateChange<KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>>> & AsyncDisposable {
+    return this.#watch(prefix ?? '', options) as never
   }
 
   #watch(prefix: string, options: WatchOptions = {}): Watcher {

@@ -288,6 +288,11 @@ export class ClusterRing extends Emitter<ClusterRingEvents> {
     this.#onClose(this)
   }
 
+  /** Calls `close`, for `using`. */
+  [Symbol.dispose](): void {
+    this.close()
+  }
+
   /** @internal Each member's share of the hash space, from 0 to 1, sorted by name. */
   shares(): [name: string, share: number][] {
     return this.#ring.shares()
