@@ -38,6 +38,34 @@ export interface Faults {
   heal(): void
 }
 
+/** What each member blocks until `heal`: all traffic, or that of some addresses. */
+const blockedBy = new WeakMap<object, 'all' | ReadonlySet<string>>()
+
+function recordCut(cluster: object, addresses: readonly string[]): void {
+  const before = blockedBy.get(cluster) ?? []
+  if (before !== 'all') blockedBy.set(cluster, new Set([...before, ...addresses]))
+}
+
+/** Divides members into the sides of the injected partitions. Members that a third one links are on one side. */
+function sidesOf<C extends Cluster>(members: readonly C[]): Set<C>[] {
+  const addresses = new Map(members.map((member) => [member, member.self.address]))
+  const blocks = (from: C, to: C): boolean => {
+    const blocked = blockedBy.get(from)
+    return blocked === 'all' || blocked?.has(addresses.get(to) ?? '') === true
+  }
+  const rest = new Set(members)
+  const sides: Set<C>[] = []
+  for (const first of rest) {
+    const side = new Set([first])
+    for (const member of side) {
+      rest.delete(member)
+      for (const other of rest) if (!blocks(member, other) && !blocks(other, member)) side.add(other)
+    }
+    sides.push(side)
+  }
+  return sides
+}
+
 function injectFault(cluster: object, fault: (native: NativeCluster) => void): void {
   callAddon(nativeOf(cluster), fault)
 }
@@ -59,7 +87,10 @@ function checkRange(value: unknown, name: string, max: number): number {
  */
 export function faults<S extends SchemaShape>(cluster: Cluster<S>): Faults {
   return {
-    cut: (addresses) => injectFault(cluster, (native) => native.faultCut([...addresses])),
+    cut: (addresses) => {
+      injectFault(cluster, (native) => native.faultCut([...addresses]))
+      recordCut(cluster, addresses)
+    },
     loss: (probability) => {
       const p = checkRange(probability, 'loss', 1)
       injectFault(cluster, (native) => native.faultLoss(p, p))
@@ -68,7 +99,10 @@ export function faults<S extends SchemaShape>(cluster: Cluster<S>): Faults {
       const each = checkRange(ms, 'delay', 60_000)
       injectFault(cluster, (native) => native.faultDelay(each, each))
     },
-    heal: () => injectFault(cluster, (native) => native.faultHeal()),
+    heal: () => {
+      injectFault(cluster, (native) => native.faultHeal())
+      blockedBy.delete(cluster)
+    },
   }
 }
 
@@ -208,6 +242,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   /** Blocks all traffic between one member and all others. */
   isolate(index: number): void {
     this.#injectIntoRunning([this.#memberAt(index)], (native) => native.faultIsolate())
+    blockedBy.set(this.#memberAt(index), 'all')
   }
 
   /**
@@ -225,6 +260,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
       const others = named.filter((other) => other !== group).flat()
       const addresses = others.map((other) => other.self.address)
       this.#injectIntoRunning(group, (native) => native.faultCut(addresses))
+      for (const member of group) recordCut(member, addresses)
     }
   }
 
@@ -243,12 +279,14 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   /** Removes all faults. */
   heal(): void {
     this.#injectIntoRunning(this.clusters, (native) => native.faultHeal())
+    for (const member of this.clusters) blockedBy.delete(member)
   }
 
   /**
    * Waits until all running members see exactly each other as alive and with the same tags, and have equal
    * replicas. Their rings and load-balanced requests then use these members and tags.
    *
+   * During a partition, that applies to each side, so it waits until all members have noticed the partition.
    * The replicas include all additions to counters that were made before the call.
    *
    * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 10,000). The message names a member that
@@ -329,7 +367,14 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   }
 
   #describeDifference(): string | undefined {
-    const running = this.running
+    for (const side of sidesOf(this.running)) {
+      const differs = this.#describeDifferenceAmong([...side])
+      if (differs !== undefined) return differs
+    }
+    return undefined
+  }
+
+  #describeDifferenceAmong(running: readonly Cluster<S>[]): string | undefined {
     const expected = running.map((cluster) => cluster.self.name).sort()
     for (const cluster of running) {
       const members = cluster.members()

@@ -111,8 +111,8 @@ test('partition() splits the member lists, and heal() merges them and their keys
   await divided
   a.state.set('left', 1)
   d.state.set('right', 2)
-  const different = await t.throwsAsync(tc.converged({ timeoutMs: 100 }), { code: 'ERR_HEARSAY_TIMEOUT' })
-  t.regex(different?.message ?? '', /^not converged after 100 ms: m0 does not see m2, m3$/)
+  await tc.converged({ timeoutMs: 60_000 })
+  t.deepEqual([b.state.keys(), c.state.keys()], [['left'], ['right']])
   const healed = once(a, 'partitionHealed') as Promise<[{ members: string[] }]>
   const revived = once(a, 'memberRevived')
   tc.heal()
