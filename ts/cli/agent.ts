@@ -1,6 +1,7 @@
 import type { Cluster } from '../cluster.js'
 import { HearsayError } from '../common/errors.js'
 import { LEVELS, type Logger, withErrorsAsMessages } from '../common/log.js'
+import { COMMAND_TAG } from '../common/member.js'
 import { isLoopbackRejection } from '../members/loopback.js'
 import type { AccessOptions } from '../operation/http/access.js'
 import { findExposure, TOKEN_LENGTH_MIN, TOKEN_REMEDY } from '../operation/http/credentials.js'
@@ -96,7 +97,7 @@ function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): Cluster
     bind: args.text('bind'),
     advertise: args.text('advertise'),
     seeds: seeds.length === 0 ? undefined : seeds,
-    tags: Object.fromEntries(args.pairs('tag')),
+    tags: { ...Object.fromEntries(args.pairs('tag')), [COMMAND_TAG]: 'agent' },
     keys,
     profile: args.text('profile') as ClusterOptions['profile'],
     locks: args.flag('manual-bootstrap') ? { bootstrap: 'manual' } : undefined,

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { constants } from 'node:os'
 import type { Cluster } from '../cluster.js'
 import { codeOf, messageOf } from '../common/errors.js'
+import { COMMAND_TAG } from '../common/member.js'
 import { plain } from '../common/plain.js'
 import type { Held } from '../coordination/lock.js'
 import { type Args, CommandFailed, parseDuration } from './args.js'
@@ -73,7 +74,7 @@ function joinCluster(args: Args, seeds: string[], wait: number, signal: AbortSig
     seeds,
     // Without a key, this member can join only a cluster that has chosen to have none.
     keys: keysFile === undefined ? ['none'] : readKeys(keysFile),
-    tags: { role: 'lock' },
+    tags: { role: 'lock', [COMMAND_TAG]: 'lock' },
     // This machine may vanish with its job, and must not take the quorum along.
     locks: { voter: false },
     limits: { valueBytesMax: VALUE_BYTES_MAX },

@@ -44,6 +44,9 @@ export interface MemberFilter {
 /** The tag that `shutdown` adds. Load-balanced requests avoid members that have it. */
 export const DRAINING_TAG = 'hearsay.draining'
 
+/** The tag of the members that `hearsay agent` and `hearsay lock` start. They run no application. */
+export const COMMAND_TAG = 'hearsay.command'
+
 /** Maximum encoded size of a member's tags, in bytes. */
 const TAGS_BYTES_MAX = 512
 

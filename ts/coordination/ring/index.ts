@@ -16,7 +16,7 @@ import {
 import { bindListeners } from '../../common/context.js'
 import { Emitter } from '../../common/emitter.js'
 import { attempt, callAddon, fromNative } from '../../common/errors.js'
-import { filterTags, type Member, selectByTags } from '../../common/member.js'
+import { COMMAND_TAG, filterTags, type Member, selectByTags } from '../../common/member.js'
 import { TAGS_IN_FILTER_HINT } from '../../members/filter.js'
 import { binding, type NativeRing, type RingEntry } from '../../native.js'
 import { assignKeys, readKeys } from './assign.js'
@@ -224,15 +224,22 @@ export class ClusterRing extends Emitter<ClusterRingEvents> {
   readonly #ring: Ring
   readonly #onClose: (ring: ClusterRing) => void
   readonly #options: RingOptions
+  readonly #hasCommands: boolean
   #entries = new Map<string, RingEntry & { id: string }>()
   /** The entries at the last `change` event. */
   #reported = this.#entries
 
   /** @internal Use `cluster.ring()`. `closed` is called when the user has closed the ring. */
-  constructor(members: readonly Member[], closed: (ring: ClusterRing) => void, options?: RingOptions) {
+  constructor(
+    members: readonly Member[],
+    closed: (ring: ClusterRing) => void,
+    options?: RingOptions,
+    isInternal = false,
+  ) {
     super()
     this.#onClose = closed
     this.#options = clusterRingOptions(options ?? {}, 'ring')
+    this.#hasCommands = isInternal || Object.keys(this.#options.filter?.tags ?? {}).length > 0
     this.#ring = new Ring(this.#options)
     this.update(members)
     this.#reported = this.#entries
@@ -300,7 +307,8 @@ export class ClusterRing extends Emitter<ClusterRingEvents> {
 
   /** @internal Rebuilds the ring for these members. */
   update(members: readonly Member[]): void {
-    const selected = selectByTags(members, this.#options.filter?.tags)
+    const candidates = this.#hasCommands ? members : withoutCommands(members)
+    const selected = selectByTags(candidates, this.#options.filter?.tags)
     const entries = selected.map((member) => ({ ...this.#ringEntryOf(member), id: member.id }))
     const wanted = new Map(entries.map((entry) => [entry.name, entry]))
     const removed = missingFrom(wanted, this.#entries)
@@ -341,6 +349,12 @@ export class ClusterRing extends Emitter<ClusterRingEvents> {
 }
 
 bindListeners(ClusterRing.prototype, ['change'])
+
+/** The members that run an application. In a cluster without any, the agents. */
+function withoutCommands(members: readonly Member[]): Member[] {
+  const applications = members.filter(({ tags }) => !(COMMAND_TAG in tags))
+  return applications.length > 0 ? applications : members.filter(({ tags }) => tags[COMMAND_TAG] === 'agent')
+}
 
 /** Reads a member's weight from a tag. An invalid weight counts as 1, because all members must build one ring. */
 function parseWeight(name: string, tags: Member['tags'], weightTag: string): number {
@@ -388,9 +402,9 @@ export class Rings {
     this.#onError = failed
   }
 
-  /** Creates a ring that follows the membership. */
-  open(options?: RingOptions): ClusterRing {
-    const ring = new ClusterRing(this.#members(), (ended) => this.#rings.delete(ended), options)
+  /** Creates a ring that follows the membership. An internal ring has all members, as in every release. */
+  open(options?: RingOptions, isInternal = false): ClusterRing {
+    const ring = new ClusterRing(this.#members(), (ended) => this.#rings.delete(ended), options, isInternal)
     this.#rings.add(ring)
     return ring
   }

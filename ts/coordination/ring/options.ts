@@ -23,7 +23,7 @@ export interface RingMember {
 export interface RingOptions extends HashRingOptions {
   /**
    * Includes only members that have all these tags. One that calls `shutdown` is removed at once, unless all are
-   * shutting down. Default: all live members, until they have left.
+   * shutting down. Default: all live members but those of `hearsay agent` and `hearsay lock`, until they have left.
    */
   filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
   /**

@@ -24,7 +24,7 @@ import { isAnything, isString } from '../../common/shapes.js'
 import { nextTurn, performance, sleep } from '../../common/timers.js'
 import { FirstUse } from '../../first-use.js'
 import { addProbe } from '../../health/probes.js'
-import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
+import { fallbacksOf, internalsOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { peerFeedOf } from '../../members/peer-feed.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
@@ -113,7 +113,7 @@ export class Counters {
     this.#fallbacks = fallbacksOf(cluster)
     this.#view = responsivenessOf(cluster)
     this.#view.use('rateLimit')
-    const ring = cluster.ring()
+    const ring = internalsOf(cluster).openRing?.() ?? cluster.ring()
     this.#owners = new Owners(cluster, ring, this.#view)
     // Called first, so that the handover after a join passes over a member that is still starting.
     const onAnnouncement = announceLimiter(
