@@ -222,6 +222,11 @@ impl Gossip {
     /// startup, the host must save one such batch before any peer learns of this process, and then call
     /// [`Gossip::handle_persisted`].
     pub fn persist_own(&mut self, now: Now) -> Batch {
+        // A copy may belong to a test system, so only its seeds may lead it to a cluster.
+        if self.locking.is_new_copy() {
+            self.join.seeds_mut().forget_saved_peers();
+            self.persistence.forget_unseen_peers();
+        }
         let history =
             || Write::History(self.long_absence.summary(now, &self.member_table).table.into_iter().collect());
         // Save the timestamp of the newest write instead of the wall clock, which may be wrong.

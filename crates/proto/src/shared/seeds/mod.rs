@@ -197,6 +197,11 @@ impl Seeds {
         }
     }
 
+    /// Undoes [`Seeds::remember`].
+    pub fn forget_saved_peers(&mut self) {
+        self.remembered.clear();
+    }
+
     /// Adds the worker that owns this member's configured port. It is a way to join, but not a seed.
     pub fn set_port_owner(&mut self, address: SocketAddr) {
         self.port_owner = Some(address);

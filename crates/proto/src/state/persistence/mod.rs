@@ -139,6 +139,11 @@ impl Persistence {
         true
     }
 
+    /// Makes the next batch remove the restored peers from the disk.
+    pub fn forget_unseen_peers(&mut self) {
+        self.forget_after = Duration::ZERO;
+    }
+
     /// Schedules saving that a restored peer has left, although the member table lacks it.
     pub fn record_left(&mut self, now: Mono, peer: SavedPeer) {
         self.unsaved_leaves.push(SavedPeer { liveness: Liveness::Left, ..peer });
