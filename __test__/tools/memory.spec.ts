@@ -18,6 +18,8 @@ test('trees, rings and detectors report their native memory to the garbage colle
       () => {
         held.push(new PhiAccrualDetector({ windowSize: 65_536 }))
         for (let i = 0; i < 40_000; i++) held[2].heartbeat(i)
+        // A detector stays reachable while its heartbeats are batched.
+        held[2].phi(40_000)
       },
       () => held.splice(0),
     ]

@@ -35,13 +35,21 @@ export interface PhiOptions {
   firstHeartbeatEstimateMs?: number | undefined
 }
 
-/**
- * Heartbeats are passed to the addon in batches of this size, because one native call costs as much as
- * recording a dozen heartbeats.
- */
-const HEARTBEAT_BATCH_SIZE = 32
-/** Scratch array from which the addon reads a batch of heartbeat times. */
-const exchangeBuffer = new Float64Array(HEARTBEAT_BATCH_SIZE)
+/** Heartbeats of all detectors go to the addon in batches, because one call costs as much as several heartbeats. */
+const HEARTBEAT_BATCH_SIZE = 256
+/** Pairs of a detector's ID and a time. The addon has not recorded the first `batchedCount`. */
+const batchedHeartbeats = new Float64Array(2 * HEARTBEAT_BATCH_SIZE)
+/** Keeps the detectors of those pairs reachable, so that their IDs stay valid. */
+const batchedDetectors = new Array<NativePhi | undefined>(HEARTBEAT_BATCH_SIZE)
+let batchedCount = 0
+
+function flushHeartbeats(): void {
+  const count = batchedCount
+  if (count === 0) return
+  batchedCount = 0
+  binding().NativePhi.heartbeats(batchedHeartbeats, count)
+  for (let i = 0; i < count; i++) batchedDetectors[i] = undefined
+}
 
 /**
  * A standalone phi accrual failure detector (Hayashibara et al. 2004) for any source of heartbeats.
@@ -63,11 +71,9 @@ const exchangeBuffer = new Float64Array(HEARTBEAT_BATCH_SIZE)
  */
 export class PhiAccrualDetector {
   readonly #native: NativePhi
+  readonly #id: number
   readonly #threshold: number
   #lastHeartbeatMs = Number.NEGATIVE_INFINITY
-  /** The first `#batchedCount` elements are heartbeats that the addon has not recorded yet. */
-  readonly #batchedHeartbeats: number[] = []
-  #batchedCount = 0
 
   /**
    * Creates a detector with an empty window.
@@ -78,6 +84,7 @@ export class PhiAccrualDetector {
     const settings = phiOptions(options ?? {}, '') as PhiSettings
     this.#threshold = settings.threshold ?? 8
     this.#native = callAddon(binding(), (addon) => addon.NativePhi.create(settings))
+    this.#id = this.#native.id
   }
 
   /**
@@ -88,17 +95,10 @@ export class PhiAccrualDetector {
   heartbeat(nowMs: number): void {
     this.#checkTime(nowMs)
     this.#lastHeartbeatMs = nowMs
-    this.#batchedHeartbeats[this.#batchedCount++] = nowMs
-    if (this.#batchedCount === HEARTBEAT_BATCH_SIZE) this.#flushHeartbeats()
-  }
-
-  /** Passes the batched heartbeats to the addon. */
-  #flushHeartbeats(): void {
-    const count = this.#batchedCount
-    if (count === 0) return
-    for (let i = 0; i < count; i++) exchangeBuffer[i] = this.#batchedHeartbeats[i] as number
-    this.#batchedCount = 0
-    this.#native.heartbeats(exchangeBuffer, count)
+    batchedDetectors[batchedCount] = this.#native
+    batchedHeartbeats[2 * batchedCount] = this.#id
+    batchedHeartbeats[2 * batchedCount + 1] = nowMs
+    if (++batchedCount === HEARTBEAT_BATCH_SIZE) flushHeartbeats()
   }
 
   /**
@@ -108,8 +108,8 @@ export class PhiAccrualDetector {
    */
   phi(nowMs: number): number {
     this.#checkTime(nowMs)
-    this.#flushHeartbeats()
-    return this.#native.phi(nowMs)
+    flushHeartbeats()
+    return binding().NativePhi.phi(this.#id, nowMs)
   }
 
   /**
@@ -125,13 +125,17 @@ export class PhiAccrualDetector {
     if (!(phis instanceof Float64Array && phis.length >= count)) {
       throw wrongArgument('into', `a Float64Array of at least ${count} numbers`, into)
     }
+    const ids = new Uint32Array(count)
     for (let i = 0; i < count; i++) {
       const detector: unknown = detectors[i]
       if (typeof detector !== 'object' || detector === null || !(#native in detector)) {
         throw wrongArgument(`detectors[${i}]`, 'a PhiAccrualDetector', detector)
       }
-      phis[i] = detector.phi(nowMs)
+      detector.#checkTime(nowMs)
+      ids[i] = detector.#id
     }
+    flushHeartbeats()
+    if (count > 0) binding().NativePhi.phiAll(ids, nowMs, phis)
     return phis
   }
 
@@ -149,19 +153,19 @@ export class PhiAccrualDetector {
    * empty.
    */
   get mean(): number {
-    this.#flushHeartbeats()
+    flushHeartbeats()
     return this.#native.mean
   }
 
   /** The population standard deviation of the window, in milliseconds. It can be below `minStdDevMs`. */
   get stdDev(): number {
-    this.#flushHeartbeats()
+    flushHeartbeats()
     return this.#native.stdDev
   }
 
   /** The number of intervals in the window. */
   get samples(): number {
-    this.#flushHeartbeats()
+    flushHeartbeats()
     return this.#native.samples
   }
 
@@ -175,8 +179,8 @@ export class PhiAccrualDetector {
    */
   #throwInvalidTime(nowMs: number): never {
     if (typeof nowMs !== 'number') throw wrongArgument('nowMs', 'a number of milliseconds', nowMs)
-    this.#flushHeartbeats()
-    callAddon(this.#native, (native) => native.phi(nowMs))
+    flushHeartbeats()
+    callAddon(binding(), (addon) => addon.NativePhi.phi(this.#id, nowMs))
     throw new HearsayError('ERR_HEARSAY_INTERNAL', `the addon did not reject the time ${nowMs}`)
   }
 }

@@ -21,6 +21,7 @@ use napi_derive::napi;
 use crate::cluster::NativeCluster;
 use crate::convert::JsError;
 use crate::merkle::NativeMerkle;
+use crate::tools::NativePhi;
 
 /// A type-erased method, whose arguments and result are Node-API values.
 type Call = Rc<dyn Fn(&NativeCluster, &FunctionCallContext<'_>) -> napi::Result<sys::napi_value>>;
@@ -36,6 +37,12 @@ pub fn replace_methods(exports: Object<'_>, env: Env) -> napi::Result<()> {
         static_function(&env, "has", NativeMerkle::has)?,
         static_function(&env, "size", NativeMerkle::size)?,
         static_function(&env, "root", NativeMerkle::root)?,
+    ])?;
+    let mut detector: Object<'_> = exports.get_named_property_unchecked("NativePhi")?;
+    detector.define_properties(&[
+        static_function(&env, "heartbeats", NativePhi::heartbeats)?,
+        static_function(&env, "phi", NativePhi::phi)?,
+        static_function(&env, "phiAll", NativePhi::phi_all)?,
     ])?;
     let class: Object<'_> = exports.get_named_property_unchecked("NativeCluster")?;
     let mut prototype: Object<'_> = class.get_named_property_unchecked("prototype")?;

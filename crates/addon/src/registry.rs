@@ -25,6 +25,10 @@ impl<T> Registry<T> {
         self.slots.get(id as usize)?.as_ref()
     }
 
+    pub fn get_mut(&mut self, id: u32) -> Option<&mut T> {
+        self.slots.get_mut(id as usize)?.as_mut()
+    }
+
     pub fn remove(&mut self, id: u32) -> Option<T> {
         let value = self.slots.get_mut(id as usize)?.take()?;
         self.free.push(id);

@@ -1,15 +1,37 @@
 //! The stand-alone tools: phi detector and hash ring.
 
+use std::cell::RefCell;
+
 use hearsay_proto::phi::{PhiAccrualDetector, PhiError, PhiOptions};
 use hearsay_proto::ring::{HashRing, RingError, RingMember, RingOptions};
 use napi::Env;
-use napi::bindgen_prelude::{Float64ArraySlice, Uint32Array};
+use napi::bindgen_prelude::{Float64ArraySlice, ObjectFinalize, Uint32Array};
 use napi_derive::napi;
 
 use crate::convert::{JsError, PhiSettings, model};
 use crate::external_memory::{ExternalMemory, release_on_finalize};
+use crate::registry::Registry;
 
-release_on_finalize!(NativePhi, NativeRing);
+release_on_finalize!(NativeRing);
+
+thread_local! {
+    /// The detectors of this thread. A detector stays here until its JavaScript object is collected.
+    static DETECTORS: RefCell<Registry<Detector>> = const { RefCell::new(Registry::new()) };
+}
+
+struct Detector {
+    inner: PhiAccrualDetector,
+    memory: ExternalMemory,
+}
+
+fn find(all: &mut Registry<Detector>, id: u32) -> Result<&mut Detector, JsError> {
+    all.get_mut(id)
+        .ok_or_else(|| JsError::new("ERR_HEARSAY_INTERNAL", format!("no detector has the ID {id}")))
+}
+
+fn read<R>(id: u32, read: impl FnOnce(&PhiAccrualDetector) -> R) -> Result<R, JsError> {
+    DETECTORS.with_borrow_mut(|all| Ok(read(&find(all, id)?.inner)))
+}
 
 fn phi_refused(error: PhiError) -> JsError {
     let code = match error {
@@ -19,11 +41,23 @@ fn phi_refused(error: PhiError) -> JsError {
     JsError::new(code, error.to_string())
 }
 
-/// A phi accrual failure detector.
+/// A phi accrual failure detector. Its frequent calls are static and take its `id`, which is valid while the
+/// object is reachable.
 #[napi(custom_finalize)]
 pub struct NativePhi {
-    inner: PhiAccrualDetector,
-    memory: ExternalMemory,
+    /// The first argument of the static calls.
+    #[napi(readonly)]
+    pub id: u32,
+}
+
+impl ObjectFinalize for NativePhi {
+    fn finalize(self, env: Env) -> napi::Result<()> {
+        // The registry is gone if the thread is exiting.
+        if let Ok(Some(mut detector)) = DETECTORS.try_with(|all| all.borrow_mut().remove(self.id)) {
+            detector.memory.report(&env, 0);
+        }
+        Ok(())
+    }
 }
 
 #[napi]
@@ -40,44 +74,64 @@ impl NativePhi {
         options.min_std_dev_ms = settings.min_std_dev_ms.unwrap_or(options.min_std_dev_ms);
         options.acceptable_pause_ms = settings.acceptable_pause_ms.unwrap_or(options.acceptable_pause_ms);
         options.first_heartbeat_estimate_ms = settings.first_heartbeat_estimate_ms;
-        Ok(NativePhi {
-            inner: PhiAccrualDetector::new(options).map_err(phi_refused)?,
-            memory: ExternalMemory::default(),
+        let inner = PhiAccrualDetector::new(options).map_err(phi_refused)?;
+        let detector = Detector { inner, memory: ExternalMemory::default() };
+        Ok(NativePhi { id: DETECTORS.with_borrow_mut(|all| all.insert(detector)) })
+    }
+
+    /// Records the first `count` pairs of the array. Each is a detector's ID and the time of a heartbeat, in ms.
+    #[napi(configurable)]
+    pub fn heartbeats(env: &Env, pairs: &[f64], count: u32) -> Result<(), JsError> {
+        DETECTORS.with_borrow_mut(|all| {
+            for &[id, now_ms] in pairs.as_chunks().0.iter().take(count as usize) {
+                let Detector { inner, memory } = find(all, id as u32)?;
+                inner.heartbeat(now_ms).map_err(phi_refused)?;
+                memory.report(env, inner.samples().next_power_of_two() * size_of::<u64>());
+            }
+            Ok(())
         })
     }
 
-    /// Records the first `count` elements of the array as heartbeat times, in ms.
-    #[napi]
-    pub fn heartbeats(&mut self, env: &Env, times: Float64ArraySlice<'_>, count: u32) -> Result<(), JsError> {
-        for &now_ms in times.iter().take(count as usize) {
-            self.inner.heartbeat(now_ms).map_err(phi_refused)?;
-        }
-        self.memory.report(env, self.inner.samples().next_power_of_two() * size_of::<u64>());
-        Ok(())
+    /// Phi at the given time, in ms.
+    #[napi(configurable)]
+    pub fn phi(_env: &Env, id: u32, now_ms: f64) -> Result<f64, JsError> {
+        read(id, |detector| detector.phi(now_ms))?.map_err(phi_refused)
     }
 
-    /// Phi at the given time, in ms.
-    #[napi]
-    pub fn phi(&self, now_ms: f64) -> Result<f64, JsError> {
-        self.inner.phi(now_ms).map_err(phi_refused)
+    /// Writes the phi of each detector to `into`.
+    #[napi(configurable)]
+    pub fn phi_all(
+        _env: &Env,
+        ids: &[u32],
+        now_ms: f64,
+        mut into: Float64ArraySlice<'_>,
+    ) -> Result<(), JsError> {
+        // SAFETY: no JavaScript runs during this call, and `ids` is another array.
+        let into = unsafe { into.as_mut() };
+        DETECTORS.with_borrow_mut(|all| {
+            for (&id, phi) in ids.iter().zip(into) {
+                *phi = find(all, id)?.inner.phi(now_ms).map_err(phi_refused)?;
+            }
+            Ok(())
+        })
     }
 
     /// Mean of the intervals in the window, in ms.
     #[napi(getter)]
-    pub fn mean(&self) -> f64 {
-        self.inner.mean()
+    pub fn mean(&self) -> Result<f64, JsError> {
+        read(self.id, PhiAccrualDetector::mean)
     }
 
     /// Population standard deviation of the intervals in the window, in ms.
     #[napi(getter)]
-    pub fn std_dev(&self) -> f64 {
-        self.inner.std_dev()
+    pub fn std_dev(&self) -> Result<f64, JsError> {
+        read(self.id, PhiAccrualDetector::std_dev)
     }
 
     /// Number of intervals in the window.
     #[napi(getter)]
-    pub fn samples(&self) -> u32 {
-        u32::try_from(self.inner.samples()).unwrap_or(u32::MAX)
+    pub fn samples(&self) -> Result<f64, JsError> {
+        read(self.id, |detector| detector.samples() as f64)
     }
 }
 

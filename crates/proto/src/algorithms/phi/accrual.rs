@@ -1,5 +1,6 @@
 //! A standalone phi accrual detector for applications, which record heartbeats and query phi themselves.
 
+use core::cell::OnceCell;
 use core::fmt;
 use core::time::Duration;
 
@@ -107,6 +108,8 @@ pub struct PhiAccrualDetector {
     threshold: Threshold,
     /// Number of heartbeats since the last late one.
     timely_heartbeats: u8,
+    /// The result of [`Self::fit`] until the next heartbeat. It costs as much as phi itself.
+    fit: OnceCell<(f64, f64)>,
 }
 
 impl PhiAccrualDetector {
@@ -136,6 +139,7 @@ impl PhiAccrualDetector {
             last_ms: None,
             threshold: Threshold::new(options.model, options.threshold),
             timely_heartbeats: u8::MAX,
+            fit: OnceCell::new(),
             options,
         })
     }
@@ -147,6 +151,7 @@ impl PhiAccrualDetector {
             Some(interval_ms) => self.record_interval(interval_ms),
         }
         self.last_ms = Some(now_ms);
+        self.fit.take();
         Ok(())
     }
 
@@ -163,10 +168,10 @@ impl PhiAccrualDetector {
         if self.window.is_empty() {
             return None;
         }
-        Some((
-            self.window.mean_ms() + self.options.acceptable_pause_ms,
-            self.window.std_dev_ms().max(self.options.min_std_dev_ms),
-        ))
+        Some(*self.fit.get_or_init(|| {
+            let mean_ms = self.window.mean_ms() + self.options.acceptable_pause_ms;
+            (mean_ms, self.window.std_dev_ms().max(self.options.min_std_dev_ms))
+        }))
     }
 
     /// The mean interval in milliseconds, without the acceptable pause; 0 while the window is empty.
