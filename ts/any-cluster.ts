@@ -3,7 +3,7 @@ import { types } from 'node:util'
 import type { Cluster } from './cluster.js'
 import { show } from './common/check.js'
 import { attempt, codeOf, HearsayError, messageOf } from './common/errors.js'
-import { fallbacksOf, internalsOf, roundTripsOf } from './internals.js'
+import { callAddonOf, fallbacksOf, internalsOf, roundTripsOf } from './internals.js'
 import type { ClusterEvents } from './members/events.js'
 import type { State } from './state/state.js'
 
@@ -38,8 +38,7 @@ export async function spreadToAll(
   key: string,
   version?: string,
 ): Promise<void> {
-  const own = cluster.self.id
-  const others = cluster.members({ liveness: 'alive' }).filter(({ id }) => id !== own).length
+  const others = callAddonOf(cluster, (addon) => addon.alivePeers())
   if (others === 0) return
   await state.spread(key, { version, others, timeoutMs: replicationTimeoutMs(cluster) }).catch((error) => {
     if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') fallbacksOf(cluster).record('replication')

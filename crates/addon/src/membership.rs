@@ -60,6 +60,12 @@ impl NativeCluster {
         Ok(u32::try_from(self.read(|gossip, _| gossip.live_count())?).unwrap_or(u32::MAX))
     }
 
+    /// Number of other members that are alive, and not suspected.
+    #[napi]
+    pub fn alive_peers(&self) -> Result<f64, JsError> {
+        Ok(self.read(|gossip, _| gossip.alive_peers())? as f64)
+    }
+
     /// The suspicion level (phi) of the member `name`.
     #[napi]
     pub fn phi(&self, name: String) -> Result<Option<f64>, JsError> {
