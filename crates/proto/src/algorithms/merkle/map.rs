@@ -41,7 +41,7 @@ pub(super) struct Entry {
     pub(super) key_hash: [u8; 32],
     pub(super) value_hash: [u8; 32],
     /// A short key needs no allocation of its own.
-    pub(super) key: SmallVec<[u8; 16]>,
+    pub(super) key: SmallVec<u8, 16>,
 }
 
 #[derive(Clone, Debug)]
@@ -348,7 +348,7 @@ impl Node {
                     let entry = Entry {
                         key_hash: *key_hash,
                         value_hash: *value_hash,
-                        key: SmallVec::from_slice(key),
+                        key: SmallVec::from(key),
                     };
                     reserve_entry(entries);
                     entries.insert(place, entry);
