@@ -18,7 +18,7 @@ test('the example of the README runs from the packed file, as it says', async (t
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
   const npm = (args: string[], cwd: string) => must([...tools.npm, ...args], { cwd })
   const { stdout: packed } = await run(process.execPath, [join(root, 'scripts/release/pack.mjs'), folder])
-  writeFileSync(join(folder, 'package.json'), '{}')
+  await npm(['init', '-y'], folder)
   await npm(
     [
       'install',
@@ -32,8 +32,9 @@ test('the example of the README runs from the packed file, as it says', async (t
   )
   const installed = JSON.parse(readFileSync(join(folder, 'node_modules/hearsay/package.json'), 'utf8'))
   t.is(installed.scripts, undefined, 'npm warns of install scripts')
-  writeFileSync(join(folder, 'example.mjs'), example)
-  const { stdout, stderr } = await run(process.execPath, ['example.mjs'], { cwd: folder, timeout: 60_000 })
+  const file = /`(example\.\w+)`/.exec(readme)?.[1] ?? ''
+  writeFileSync(join(folder, file), example)
+  const { stdout, stderr } = await run(process.execPath, [file], { cwd: folder, timeout: 60_000 })
   t.is(stderr, '')
   t.deepEqual(stdout.trim().replace(/\d+$/, 'N').split('\n'), ['beta true', 'hello', 'token N'])
 })
