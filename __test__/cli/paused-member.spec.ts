@@ -64,7 +64,9 @@ test('a connection lost in the middle of a response fails the command', async (t
 
 test('a 404 response suggests that the member runs an older release', async (t) => {
   const { server, http } = await served((_, response) => {
-    response.writeHead(404).end('{"error":{"code":"HTTP_404","message":"no such path"}}')
+    response
+      .writeHead(404)
+      .end('{"error":{"code":"HTTP_404","message":"no such path","reason":{"is":"unknown-path"}}}')
   })
   t.teardown(() => close(server))
   const { code, stderr } = await hearsay(['kv', 'default', 'a', '1'], http)
@@ -75,14 +77,14 @@ test('a 404 response suggests that the member runs an older release', async (t) 
   )
 })
 
-test('an import names the line of a rejected entry, by its reason or by the message of 0.2.0', async (t) => {
+test('an import names the line of a rejected entry by its reason, whatever the message says', async (t) => {
   const reason = { is: 'rejected-entry', index: 1, cause: 'no good' }
-  for (const error of [{ message: 'reworded', reason }, { message: 'entries[1]: no good' }]) {
-    const { server, http } = await served((_, response) => {
-      response.writeHead(400).end(JSON.stringify({ error: { code: 'ERR_HEARSAY_KEY', ...error } }))
-    })
-    t.teardown(() => close(server))
-    const told = await hearsay(['kv', 'import', '-'], http, '{"key":"a","value":1}\n{"key":"b","value":2}\n')
-    t.like(told, { code: 1, stderr: 'hearsay: line 2: no good. Nothing was written.\n' })
-  }
+  const { server, http } = await served((_, response) => {
+    response
+      .writeHead(400)
+      .end(JSON.stringify({ error: { code: 'ERR_HEARSAY_KEY', message: 'reworded', reason } }))
+  })
+  t.teardown(() => close(server))
+  const told = await hearsay(['kv', 'import', '-'], http, '{"key":"a","value":1}\n{"key":"b","value":2}\n')
+  t.like(told, { code: 1, stderr: 'hearsay: line 2: no good. Nothing was written.\n' })
 })

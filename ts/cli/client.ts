@@ -39,13 +39,6 @@ interface ErrorBody {
   readonly reason?: HttpReason
 }
 
-/** Members up to 0.2.0 send no reason. Their messages are released, so they can no longer change. */
-function reasonOfOlderMember(message: string): HttpReason | undefined {
-  if (message === 'no such path') return { is: 'unknown-path' }
-  const [, index, cause] = /^entries\[(\d+)\]: (.*)$/s.exec(message) ?? []
-  return cause === undefined ? undefined : { is: 'rejected-entry', index: Number(index), cause }
-}
-
 /**
  * While a request is pending, the client probes `/healthz` at this interval, and gives up after this many
  * unanswered probes.
@@ -181,7 +174,7 @@ export class Client {
       // The response is not from a member, but from a proxy or another server.
     }
     const message = error?.message ?? `${this.#base.href} answered ${status}; is it a hearsay member?`
-    const reason = error?.reason ?? reasonOfOlderMember(message)
+    const reason = error?.reason
     const hint =
       status === 401
         ? ' (set HEARSAY_TOKEN)'
