@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from 'node:util'
 import test from 'ava'
 import { createCache } from 'cache-manager'
 import { Keyv } from 'keyv'
-import { Keyv as Keyv6 } from 'keyv6'
+import { Keyv as Keyv5 } from 'keyv5'
 import { Deletes } from '../../ts/cache/deletes.js'
 import { DropLog } from '../../ts/cache/drops.js'
 import {
@@ -681,22 +681,23 @@ test.serial('a process reads its own writes before its peers acknowledge them', 
 test.serial('keyv 6: a key prefixed with the namespace is distinct from the bare key', async (t) => {
   await using tc = await createSteadyCluster(1)
   const [users] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'users')))) as [Cache<unknown>]
-  const keyv = new Keyv6({ store: new KeyvStore(users), namespace: 'users' })
+  const keyv = new Keyv({ store: new KeyvStore(users), namespace: 'users' })
   await keyv.set('1', 'one')
   await keyv.set('users:1', 'two')
   t.deepEqual([await keyv.get('1'), await keyv.get('users:1')], ['one', 'two'])
 })
 
 for (const [version, Store] of [
-  ['5', Keyv],
-  ['6', Keyv6],
+  ['5', Keyv5 as unknown as typeof Keyv],
+  ['6', Keyv],
 ] as const) {
   test.serial(`keyv ${version} works with KeyvStore`, async (t) => {
     await using tc = await createSteadyCluster(2)
     const caches = await settled(tc.clusters.map((cluster) => cache(cluster, 'keyv')))
-    const [a, b] = caches.map(
-      (one) => new (Store as typeof Keyv)({ store: new KeyvStore(one), namespace: 'app' }),
-    ) as [Keyv, Keyv]
+    const [a, b] = caches.map((one) => new Store({ store: new KeyvStore(one), namespace: 'app' })) as [
+      Keyv,
+      Keyv,
+    ]
     await a.set('x', { n: 1 })
     t.deepEqual(await b.get('x'), { n: 1 })
     await b.set('x', { n: 2 }, 60_000)
@@ -708,13 +709,13 @@ for (const [version, Store] of [
     t.is(await a.get('x'), undefined)
     await a.set('y', 1)
     t.deepEqual(await b.getMany(['y', 'z']), [1, undefined])
-    await new (Store as typeof Keyv)({
+    await new Store({
       store: new KeyvStore(caches[0] as Cache<unknown>),
       namespace: 'other',
     }).set('y', 2)
     await a.set('k'.repeat(300), 3)
     const listed: unknown[] = []
-    for await (const entry of b.iterator?.(undefined) ?? []) listed.push(entry)
+    for await (const entry of b.iterator()) listed.push(entry)
     t.deepEqual(listed, [['y', 1]])
     await b.clear()
     t.is(await a.get('y'), undefined)
@@ -726,7 +727,7 @@ test.serial(
   async (t) => {
     await using tc = await createSteadyCluster(1)
     const [pages] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'pages')))) as [Cache<unknown>]
-    for (const Store of [Keyv, Keyv6 as unknown as typeof Keyv]) {
+    for (const Store of [Keyv5 as unknown as typeof Keyv, Keyv]) {
       const store = new KeyvStore(pages)
       const keyv = new Store({ store, namespace: 'users' })
       t.throws(() => new Store({ store, namespace: 'pages' }), {
@@ -750,8 +751,8 @@ test.serial('deleteMany() returns the result type that each keyv version expects
   await using tc = await createSteadyCluster(1)
   const [one] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'many')))) as [Cache<unknown>]
   for (const [Store, expected] of [
-    [Keyv, true],
-    [Keyv6 as unknown as typeof Keyv, [true, false]],
+    [Keyv5 as unknown as typeof Keyv, true],
+    [Keyv, [true, false]],
   ] as const) {
     const keyv = new Store({ store: new KeyvStore(one) })
     await keyv.set('a', 1)

@@ -1,6 +1,6 @@
 import { mock } from 'node:test'
 import test from 'ava'
-import { Keyv } from 'keyv6'
+import { Keyv } from 'keyv'
 import { cache, KeyvStore } from '../../ts/cache/index.js'
 import { hearsayStorage } from '../../ts/integrations/better-auth.js'
 import { sessionsOf } from '../../ts/integrations/common/sessions.js'

@@ -6,7 +6,7 @@ import { NestFactory } from '@nestjs/core'
 import test from 'ava'
 import { rateLimit } from 'express-rate-limit'
 import Fastify from 'fastify'
-import Keyv6 from 'keyv6'
+import { Keyv } from 'keyv'
 import { cache, KeyvStore, nextUseCacheHandler } from '../../ts/cache/index.js'
 import { SharedTags } from '../../ts/cache/next/tags.js'
 import type { Cluster } from '../../ts/index.js'
@@ -202,7 +202,7 @@ test('a NestJS application whose delay is a string shuts down', async (t) => {
 test('a store that keyv 6 uses still takes a TTL from other callers', async (t) => {
   await using alone = await createSteadyCluster(1)
   const store = new KeyvStore(cache(alone.clusters[0] as Cluster, 'keyv'))
-  await new Keyv6({ store: store as never }).set('a', 1, 3_600_000)
+  await new Keyv({ store: store as never }).set('a', 1, 3_600_000)
   await store.set('b', 'kept', 3_600_000)
   t.is(await store.get('b'), 'kept')
   await store.set('b', 'expired', Date.now() - 1)

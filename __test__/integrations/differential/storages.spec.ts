@@ -2,7 +2,7 @@
 // docs/integrations/keyv.md and unstorage.md.
 import test from 'ava'
 import { Keyv as InstalledKeyv } from 'keyv'
-import { Keyv as Keyv6 } from 'keyv6'
+import { Keyv as Keyv5 } from 'keyv5'
 import { createStorage } from 'unstorage'
 import { type Cache, cache, KeyvStore } from '../../../ts/cache/index.js'
 import { hearsayDriver } from '../../../ts/integrations/unstorage.js'
@@ -65,7 +65,7 @@ function keyvApplication(instances: Untyped[][], isListed: (key: string) => bool
   }
 }
 
-for (const [name, Keyv] of Object.entries<Untyped>({ keyv: InstalledKeyv, keyv6: Keyv6 })) {
+for (const [name, Keyv] of Object.entries<Untyped>({ keyv: InstalledKeyv, keyv5: Keyv5 })) {
   const version = 'useKeyPrefix' in Keyv.prototype ? 5 : 6
   test.serial(`${name} behaves as with its memory store`, (t) =>
     compare(t, 12, async (pick) => {

@@ -6,7 +6,7 @@ import test, { type ExecutionContext } from 'ava'
 // @ts-expect-error: its types are in a separate package
 import session from 'express-session'
 import { Keyv as InstalledKeyv } from 'keyv'
-import { Keyv as Keyv6 } from 'keyv6'
+import { Keyv as Keyv5 } from 'keyv5'
 import { createStorage } from 'unstorage'
 import { type Cache, cache, KeyvStore } from '../../../ts/cache/index.js'
 import type { Cluster } from '../../../ts/index.js'
@@ -50,7 +50,7 @@ function recordingCache(name: string, ttlsMs: (number | undefined)[]): Cache<unk
   return items
 }
 
-for (const [name, Keyv] of Object.entries<Untyped>({ keyv: InstalledKeyv, keyv6: Keyv6 })) {
+for (const [name, Keyv] of Object.entries<Untyped>({ keyv: InstalledKeyv, keyv5: Keyv5 })) {
   test.serial(`${name} gives its values the TTLs that it passes to a Map`, (t) =>
     compare(t, 4, (pick, seed) => {
       const [expected, actual]: [number[], number[]] = [[], []]
