@@ -16,12 +16,13 @@ export interface Host {
 /** The libraries whose version is checked at run time. Each must be an optional peer in package.json. */
 const CHECKED = {
   next: { entry: 'next', versions: ['16.0.0', '17.0.0'] },
-  // The minimum is the Socket.IO version that NestJS 10.0 depends on.
-  'socket.io': { entry: 'socket.io', versions: ['4.6.2', '5.0.0'] },
+  // Before 4.8, `io.close()` does not wait for the adapters, which hand their sessions over.
+  'socket.io': { entry: 'socket.io', versions: ['4.8.0', '5.0.0'] },
   'socket.io-adapter': { entry: 'socket.io', versions: ['2.5.4', '3.0.0'] },
   '@nestjs/core': { entry: 'nestjs', versions: ['10.0.0', '13.0.0'] },
   '@nestjs/microservices': { entry: 'nestjs-microservices', versions: ['10.0.0', '13.0.0'] },
-  '@nestjs/platform-socket.io': { entry: 'nestjs-websockets', versions: ['10.0.0', '13.0.0'] },
+  // The first version that depends on Socket.IO 4.8.
+  '@nestjs/platform-socket.io': { entry: 'nestjs-websockets', versions: ['10.4.6', '13.0.0'] },
   'express-session': { entry: 'express-session', versions: ['1.10.0', '2.0.0'] },
   'better-auth': { entry: 'better-auth', versions: ['1.7.0', '2.0.0'] },
   'express-rate-limit': { entry: 'rate-limit', versions: ['7.0.0', '9.0.0'] },
@@ -44,11 +45,11 @@ const UNCHECKED = {
   '@fastify/session': { entry: 'express-session', versions: ['11.0.0', '12.0.0'] },
   'koa-session': { entry: 'express-session', versions: ['6.4.0', '8.0.0'] },
   keyv: { entry: 'cache', versions: ['5.6.0', '7.0.0'] },
-  'cache-manager': { entry: 'cache', versions: ['7.2.9', '8.0.0'] },
+  'cache-manager': { entry: 'cache', versions: ['7.2.9', '9.0.0'] },
   '@nestjs/cache-manager': { entry: 'cache', versions: ['12.0.5', '13.0.0'] },
   unstorage: { entry: 'unstorage', versions: ['1.17.6', '2.0.0'] },
   nitropack: { entry: 'unstorage', versions: ['2.14.0', '3.0.0'] },
-  aedes: { entry: 'mqemitter', versions: ['1.2.0', '2.0.0'] },
+  aedes: { entry: 'mqemitter', versions: ['1.2.0', '3.0.0'] },
   mercurius: { entry: 'mqemitter', versions: ['16.14.2', '17.0.0'] },
   'graphql-yoga': { entry: 'pubsub', versions: ['5.24.6', '7.0.0'] },
   '@trpc/server': { entry: 'pubsub', versions: ['11.25.2', '12.0.0'] },
