@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Aedes } from 'aedes'
 import test, { type ExecutionContext } from 'ava'
 import { connect, connectAsync, type MqttClient } from 'mqtt'
@@ -10,6 +11,7 @@ import { TopicTree } from '../../ts/integrations/mqtt/topic-tree.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster } from '../support/steady.js'
 import { until } from '../support/until.js'
+import { startBroker } from './mqtt-brokers.js'
 
 /** Starts a broker, and returns its port and persistence. */
 async function broker(t: ExecutionContext, cluster: Cluster): Promise<[number, HearsayPersistence]> {
@@ -29,6 +31,7 @@ async function broker(t: ExecutionContext, cluster: Cluster): Promise<[number, H
 const login = (port: number, clientId: string): Promise<MqttClient> =>
   connectAsync(`mqtt://127.0.0.1:${port}`, { clientId, clean: false, reconnectPeriod: 0 })
 
+process.removeAllListeners('warning')
 staggerTests()
 
 test('a client with a session receives messages from other brokers, and its missed messages at any broker', async (t) => {
@@ -162,6 +165,48 @@ test('subscription changes and retained messages are visible at other brokers', 
   retain('doors/2', 'marker', 3)
   await until(async () => (await retained()).includes('marker'))
   t.deepEqual(await retained(), ['marker'], 'an empty payload deletes the retained message')
+})
+
+for (const [name, payload, expected] of [
+  ['an empty payload clears', '', []],
+  ['a payload that is too large to store clears', 'x'.repeat(2_000), []],
+  ['a new payload replaces', 'close', ['close']],
+] as const)
+  test(`${name} a retained message that has not replicated yet`, async (t) => {
+    await using tc = await createSteadyCluster(2, { limits: { valueBytesMax: 1_000 } })
+    const brokers = tc.clusters.map((cluster) => new HearsayPersistence(cluster))
+    const [near, far] = brokers as [HearsayPersistence, HearsayPersistence]
+    const retained = async (one: HearsayPersistence): Promise<string[]> =>
+      (await one.createRetainedStream('door').toArray()).map((packet) => `${packet.payload}`)
+    tc.isolate(0)
+    await near.storeRetained({ topic: 'door', payload: 'open' })
+    // Writes of the same millisecond have no order.
+    await sleep(5)
+    t.deepEqual(await retained(far), [])
+    await far.storeRetained({ topic: 'door', payload })
+    tc.heal()
+    await tc.converged()
+    t.deepEqual(await Promise.all(brokers.map(retained)), [expected, expected])
+
+    await near.storeRetained({ topic: 'door', payload: 'again' })
+    await tc.converged()
+    t.deepEqual(await retained(far), ['again'], 'a later message is kept')
+  })
+
+test('a repeated SUBSCRIBE writes its session only if it changes a subscription', async (t) => {
+  await using tc = await createSteadyCluster(1)
+  const cluster = tc.clusters[0] as Cluster
+  const { login, persistence } = await startBroker(t, cluster)
+  const isWritten = async (qos: 1 | 2): Promise<boolean> => {
+    const before = `${cluster.root()}`
+    const client = await login('device')
+    await client.subscribeAsync(['a', 'b'], { qos })
+    await client.subscribeAsync('a', { qos })
+    await client.endAsync()
+    return `${cluster.root()}` !== before
+  }
+  t.deepEqual([await isWritten(1), await isWritten(1), await isWritten(2)], [true, false, true])
+  t.like(await persistence.subscriptionsByClient({ id: 'device' }), [{ qos: 2 }, { qos: 2 }])
 })
 
 test('TopicTree matches MQTT wildcards, and is empty after all removals', (t) => {

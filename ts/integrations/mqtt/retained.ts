@@ -57,11 +57,17 @@ export class RetainedMessages {
   set(packet: Packet): void {
     const key = keyOf(packet.topic)
     this.#previews.delete(key)
-    // Write an empty payload too, because `delete` alone would miss a message that has not replicated here yet.
-    const isStored = this.#store.write(key, copyForStorage(packet)) && packet.payload.length > 0
+    const isStored = packet.payload.length > 0 && this.#store.write(key, copyForStorage(packet))
     if (isStored) this.#addToIndex(key, packet.topic)
     // If the new message cannot be stored, later subscribers must not get the outdated one.
-    else this.#store.state.delete(key)
+    else this.#clear(key, packet.topic)
+  }
+
+  /** Deletes a topic's message, even if it has not replicated here yet. */
+  #clear(key: string, topic: string): void {
+    const { state } = this.#store
+    // `delete` leaves a tombstone only for a key that this replica has.
+    if (!state.delete(key) && this.#store.write(key, { topic, payload: '' })) state.delete(key)
   }
 
   /** Lists the messages that match any of these filters, each once. */
