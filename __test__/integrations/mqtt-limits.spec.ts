@@ -543,6 +543,15 @@ test('a will for which a hook fails is deleted without an error, and a hook rewr
   t.deepEqual([errors, [...published].sort()], [[], ['tenant/allowed', 'tenant/unrecorded']])
 })
 
+test('a hook can identify the client of a crashed broker by the clientId of its will', async (t) => {
+  const { published, left } = await sweepWills(t, ['known', 'revoked'], {
+    authorizePublish: (client, packet, done) =>
+      done((client?.id ?? Reflect.get(packet, 'clientId')) === 'known' ? null : new Error('denied')),
+  })
+  await until(async () => (await left()) === 0)
+  t.deepEqual([...published], ['known'])
+})
+
 test('a broker that closes while it authorizes a will leaves the will to the others', async (t) => {
   const answers: (() => void)[] = []
   const { aedes, errors, left } = await sweepWills(t, ['gone'], {

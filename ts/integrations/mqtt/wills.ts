@@ -10,7 +10,8 @@ const WILL_PREFIX = 'w/'
 const PUBLISH_BATCH = 16
 const DROPPED_WARNING =
   'the will of an MQTT client whose broker has crashed was deleted, because authorizePublish or publish failed ' +
-  'for it. For such a will, aedes hooks get null as the client, unless it has reconnected.'
+  'for it. For such a will, aedes hooks get null as the client, unless it has reconnected. Identify it ' +
+  'with client?.id ?? packet.clientId.'
 
 /** Calls a function of the broker, which can be an application's hook. Rejects however that function fails. */
 function call(start: (done: (error?: Error | null) => void) => unknown): Promise<void> {
