@@ -34,7 +34,7 @@ export async function startBroker(
   const persistence = new HearsayPersistence(cluster, limits)
   const mq = options.mq ?? new HearsayEmitter(cluster)
   const aedes = await Aedes.createBroker({ persistence, ...options, mq })
-  aedes.on('error' as never, (error: Error) => t.fail(error.message))
+  aedes.on('error' as never, (error: unknown) => t.fail(`${error}`))
   const server = createServer({ noDelay: true }, aedes.handle).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.teardown(async () => {

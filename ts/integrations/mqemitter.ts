@@ -6,9 +6,10 @@
 
 import { randomUUID } from 'node:crypto'
 import mqemitter, { type Message, type MQEmitter } from 'mqemitter'
+import { isRunning } from '../addon/natives.js'
 import type { ClusterSource } from '../any-cluster.js'
 import { knownOptions } from '../common/check.js'
-import { attempt } from '../common/errors.js'
+import { attempt, stoppedError } from '../common/errors.js'
 import { isBuffer, isRecord, isString, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import type { FirstUse } from '../first-use.js'
@@ -19,6 +20,7 @@ import { type Channel, channelOn } from './common/channel.js'
 import { numberOrDefault } from './common/host-number.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler } from './common/parts.js'
 import { values } from './common/values.js'
+import { onMemberStop } from './mqtt/member-stop.js'
 import { pendingReplications } from './mqtt/queues.js'
 import { retainedListeners } from './mqtt/retained.js'
 import { Takeovers } from './mqtt/takeovers.js'
@@ -98,6 +100,8 @@ const LocalEmitter: new (options?: object) => MQEmitter & { closed: boolean } = 
  * epoch. If clocks differ and an announcement is late, a client that changes brokers can lose its new
  * connection once. After a partition of over a minute, it can keep both.
  *
+ * When the member stops, aedes disconnects its clients.
+ *
  * @example
  * ```ts
  * import { HearsayEmitter } from 'hearsay/mqemitter'
@@ -127,11 +131,33 @@ export class HearsayEmitter extends LocalEmitter {
     this.#cleanups = [this.#channel.listen((channel) => this.#subscribe(channel), false)]
   }
 
-  /** Adds a listener. If the cluster starts on first use, the first listener starts it. */
+  /**
+   * Adds a listener. If the cluster starts on first use, the first listener starts it.
+   *
+   * `done` gets `ERR_HEARSAY_STOPPED` if the member has stopped.
+   */
   override on(...[topic, listener, done]: Parameters<MQEmitter['on']>): this {
     if (this.#cleanups.length === 1 && !this.closed) this.#cleanups.push(this.#channel.listen(() => () => {}))
-    super.on(topic, this.#takeovers.guard(topic, listener), done)
+    const isStopped = this.#isStopped
+    super.on(topic, this.#takeovers.guard(topic, listener), isStopped ? undefined : done)
+    if (isStopped && done !== undefined) this.#replaceMember().then(() => done(), done)
     return this
+  }
+
+  get #isStopped(): boolean {
+    const { opened } = this.#channel
+    return opened !== undefined && !isRunning(opened.cluster)
+  }
+
+  /** An aedes broker cannot move to another member, so its last messages must not make `lazyCluster` start one. */
+  get #isBrokerStopped(): boolean {
+    return this.#takeovers.hasBroker && this.#isStopped
+  }
+
+  /** Rejects unless the cluster's source starts a new member, as `lazyCluster` does. */
+  async #replaceMember(): Promise<void> {
+    if (!this.#isBrokerStopped) await this.#channel.use(() => {})
+    if (this.#isStopped) throw stoppedError()
   }
 
   #subscribe({ cluster, inbound }: Channel): () => void {
@@ -143,6 +169,7 @@ export class HearsayEmitter extends LocalEmitter {
       super.emit(message)
     }
     const cleanups = [
+      onMemberStop(cluster, () => this.#takeovers.closeConnections()),
       inbound.subscribe(MESSAGES_TOPIC, isEnvelope, ([from, message], sender) => {
         if (from !== this.#id) receive(message, sender.from)
       }),
@@ -173,6 +200,7 @@ export class HearsayEmitter extends LocalEmitter {
   override emit(message: Message, callback: (error?: Error) => void = () => {}): void {
     const { running } = this.#channel
     if (this.closed || this.#hasTooManyLevels(message)) super.emit(message, callback)
+    else if (this.#isBrokerStopped) callback(stoppedError())
     else if (running !== undefined) this.#emit(running.space, message, callback)
     else this.#channel.use(({ space }) => this.#emit(space, message, callback)).catch(callback)
     // biome-ignore lint/correctness/noVoidTypeReturn: MQEmitter returns itself, although its types say `void`.

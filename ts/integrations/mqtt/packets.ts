@@ -36,6 +36,7 @@ export interface Client {
   /** Whether the session ends with the connection. */
   clean?: boolean
   closed?: boolean
+  close?(): void
 }
 
 /** The fields of an aedes broker that the persistence uses. */
@@ -46,10 +47,7 @@ export interface Broker {
   clearSessionExpiry?(id: string): void
   clearDelayedWill?(id: string): void
   /** The connected clients, by ID. */
-  clients?: Record<
-    string,
-    { subscriptions?: object; publish(packet: Packet, done: () => void): void; close?(): void }
-  >
+  clients?: Record<string, Omit<Client, 'id'> & { publish(packet: Packet, done: () => void): void }>
   /** The broker's emitter. It queues new messages while `current` is at least `concurrency`. */
   mq?: { current?: number; concurrency?: number }
   /** The time of each live broker's last heartbeat, by ID. */

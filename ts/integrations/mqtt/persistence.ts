@@ -8,6 +8,7 @@ import type { Quota } from '../../namespace.js'
 import { hostNumber } from '../common/host-number.js'
 import { Expiries, isExpiring } from './expiries.js'
 import { IncomingMessages } from './incoming.js'
+import { onMemberStop } from './member-stop.js'
 import { type Broker, type Client, hash, type Packet, type Subscription } from './packets.js'
 import { OutgoingQueues, type QueueLimits } from './queues.js'
 import { RetainedMessages } from './retained.js'
@@ -32,6 +33,25 @@ function resolveSync<T>(work: () => T): Promise<T> {
   const then = (done?: ((value: T) => unknown) | null): Promise<unknown> =>
     new Promise((resolve) => resolve(done ? done(value) : value))
   return Object.assign(Promise.resolve(value), { then }) as Promise<T>
+}
+
+/**
+ * Streams packets, or none if the member has stopped, because aedes handles neither a throw nor a stream's error.
+ * The client is then disconnected.
+ */
+function streamOf(list: () => Packet[]): Readable {
+  try {
+    return Readable.from(list())
+  } catch (error) {
+    if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
+    return Readable.from([])
+  }
+}
+
+/** Closes a broker's connections, including those that are still logging in, so that their clients move. */
+function disconnectClients(broker: Broker): void {
+  for (const client of Object.values(broker.clients ?? {})) client.close?.()
+  broker.on?.('client', (client: Client) => client.close?.())
 }
 
 /** Options of a {@link HearsayPersistence}. */
@@ -108,7 +128,8 @@ function createParts(store: PacketStore, limits: SessionLimits & QueueLimits): P
  * An aedes `persistence` that replicates sessions, queued messages, retained messages and wills to all
  * brokers.
  *
- * A client with `clean: false` can reconnect to any broker.
+ * A client with `clean: false` can reconnect to any broker. When the member stops, its broker's clients are
+ * disconnected.
  *
  * A queued message is delivered only if it matches a subscription that the current connection was granted,
  * and is otherwise deleted. It can arrive seconds late and out of order if its receiver changes brokers while
@@ -176,7 +197,9 @@ export class HearsayPersistence {
       attempt(() => expiries.recordConnection(client, sessions.clientIdOf(hash(client.id)) !== undefined)),
     )
     expiries.cancelTimersOfMovedClients(broker, (id) => wills.delete(id, broker.id))
+    const cancelDisconnect = onMemberStop(store.cluster, () => disconnectClients(broker))
     this.#destroyed.signal.addEventListener('abort', () => {
+      cancelDisconnect()
       queues.stopRedeliveries()
       sessions.stopRenewals()
     })
@@ -272,7 +295,7 @@ export class HearsayPersistence {
    * its granted subscriptions.
    */
   outgoingStream(client: Client): Readable {
-    return this.#stream(() => (isExpiring(client) ? [] : this.#parts.queues.resume(client)))
+    return streamOf(() => (isExpiring(client) ? [] : this.#parts.queues.resume(client)))
   }
 
   /** Stores a client's QoS 2 message until the client releases it. */
@@ -307,18 +330,7 @@ export class HearsayPersistence {
 
   /** Streams the retained messages that match any of these patterns, each once. */
   createRetainedStreamCombi(patterns: string[]): Readable {
-    return this.#stream(() => this.#parts.retained.match(patterns))
-  }
-
-  /** aedes handles neither a throw nor a stream's error. If the member has stopped, its clients must move. */
-  #stream(list: () => Packet[]): Readable {
-    try {
-      return Readable.from(list())
-    } catch (error) {
-      if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
-      for (const client of Object.values(this.broker?.clients ?? {})) client.close?.()
-      return Readable.from([])
-    }
+    return streamOf(() => this.#parts.retained.match(patterns))
   }
 
   /** Stores a client's will message. */

@@ -51,6 +51,17 @@ export class Takeovers {
     this.#repeat = repeat
   }
 
+  /** Whether an aedes broker uses the emitter. */
+  get hasBroker(): boolean {
+    return this.#listeners.length > 0
+  }
+
+  /** Makes aedes close all its connections, as if another broker had taken them over. */
+  closeConnections(): void {
+    for (const client of [...this.#connections.keys()])
+      this.handleRepeat({ topic: '$SYS/hearsay/new/clients', payload: client })
+  }
+
   /** Returns the listener to register in place of this one. Only the listener of aedes is replaced. */
   guard(filter: string, listener: Listener): Listener {
     if (filter !== CONNECTS_FILTER || listener?.name !== LISTENER_NAME) return listener
