@@ -1,5 +1,5 @@
 import test from 'ava'
-import { dated } from '../../ts/cache/next/static.js'
+import { type Dates, dated } from '../../ts/cache/next/static.js'
 import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.js'
 import { until } from '../support/until.js'
 
@@ -25,27 +25,49 @@ test('withHearsay() sets the cache handlers and preserves the existing configura
     t.is(typeof CacheHandler[method], 'function')
 })
 
-test('a past revalidation is recorded with its original time, so it affects only older pages', async (t) => {
+class EmptyHandler {
+  async get(): Promise<unknown> {
+    return null
+  }
+  async set(): Promise<void> {}
+  async revalidateTag(): Promise<void> {}
+  resetRequestCache(): void {}
+}
+
+test('a past revalidation covers the files of a later build, but no page that this process has rendered', async (t) => {
+  const manifest = new Map<string, Dates>()
+  const cache = new (dated(EmptyHandler, manifest))({})
+  const startedAt = Date.now() - process.uptime() * 1_000
+  const [revalidatedAt, copiedAt, renderedAt] = [startedAt - 120_000, startedAt - 60_000, Date.now()]
+  await nextMillisecond()
+  await cache.revalidateTag('expired', undefined, revalidatedAt)
+  await cache.revalidateTag('stale', { expire: 3_600 }, revalidatedAt)
+  await cache.revalidateTag('stale too long', { expire: 1 }, revalidatedAt)
+  /** The tags that Next.js applies to a page with this time: those with a later date that has passed. */
+  const tagsAfter = (field: keyof Dates, time: number): string[] =>
+    [...manifest].flatMap(([tag, { [field]: date = 0 }]) => (date > time && date <= Date.now() ? [tag] : []))
+  t.deepEqual(tagsAfter('expired', copiedAt), ['expired', 'stale too long'])
+  t.deepEqual(tagsAfter('stale', copiedAt), ['stale', 'stale too long'])
+  t.deepEqual([tagsAfter('expired', renderedAt), tagsAfter('stale', renderedAt)], [[], []])
+})
+
+test('a revalidation from after the start of this process keeps its time, and shortens no other', async (t) => {
   const calls: unknown[] = []
-  class CustomHandler {
-    async get(): Promise<unknown> {
-      return null
-    }
-    async set(): Promise<void> {}
-    async revalidateTag(...given: unknown[]): Promise<void> {
+  class CustomHandler extends EmptyHandler {
+    override async revalidateTag(...given: unknown[]): Promise<void> {
       calls.push(given)
     }
-    resetRequestCache(): void {}
   }
-  const manifest = new Map([['b', { expired: 9_000 }]])
+  const at = Date.now()
+  const manifest = new Map([['b', { expired: at + 9_000 }]])
   const cache = new (dated(CustomHandler, manifest))({})
   await cache.revalidateTag('a')
-  await cache.revalidateTag(['a'], undefined, 5_000)
-  await cache.revalidateTag(['b'], { expire: 1 }, 6_000)
+  await cache.revalidateTag(['a'], undefined, at)
+  await cache.revalidateTag(['b'], { expire: 1 }, at)
   t.deepEqual(calls, [['a', undefined]])
   t.deepEqual([...manifest] as unknown[], [
-    ['b', { expired: 9_000, stale: 6_000 }],
-    ['a', { expired: 5_000 }],
+    ['b', { expired: at + 9_000, stale: at }],
+    ['a', { expired: at }],
   ])
 })
 

@@ -232,7 +232,8 @@ export function dated(
     override async revalidateTag(tags: string | string[], durations?: Durations, at?: number): Promise<void> {
       for (const tag of [tags].flat()) revalidated.set(tag, performance.now())
       if (at === undefined || manifest === undefined) return super.revalidateTag(tags, durations)
-      // The time of an earlier file says nothing of its data: it may be a copy, or built from the cache of a build.
+      // A past revalidation covers all pages from before this process. Their file times do not show the age of their
+      // data, because a build can be copied, or reuse the cached data of an earlier build.
       const startedAt = epochMs() - performance.now()
       const later = (one: number | undefined, other: number): number => Math.max(one ?? 0, other, startedAt)
       for (const tag of [tags].flat()) {

@@ -27,11 +27,8 @@ export async function POST() {
   // Instances that shared a directory would also share the pages that they render.
   launch(directory, name) {
     const cwd = join(directory, name)
-    const options = {
-      recursive: true,
-      preserveTimestamps: true,
-      filter: (path) => !/\.next.cache$/.test(path),
-    }
+    // Like `cp -r`, this gives the pages a time after the revalidations so far.
+    const options = { recursive: true, filter: (path) => !/\.next.cache$/.test(path) }
     for (const file of ['.next', 'next.config.mjs']) cpSync(join(directory, file), join(cwd, file), options)
     return { line: [join(directory, 'node_modules/next/dist/bin/next'), 'start', '-H', '127.0.0.1'], cwd }
   },
