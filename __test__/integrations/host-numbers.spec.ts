@@ -163,7 +163,6 @@ test('express-rate-limit does not start with an invalid window or limit, and sta
     rateLimit({ store, validate: false, logger: { error() {}, warn() {} }, ...options } as never)
   t.throws(() => create({ windowMs: Number.NaN }), optionError('windowMs'))
   t.throws(() => create({ limit: Number.NaN }), optionError('limit'))
-  t.throws(() => create({ limit: () => 5 }), { message: /prefix/ })
   for (const options of [{ windowMs: undefined }, { windowMs: '60000', limit: 5 }]) {
     const limiter = create(options)
     await store.increment('corrected')

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import rateLimitPlugin from '@fastify/rate-limit'
 import test, { type ExecutionContext } from 'ava'
-import type { Store } from 'express-rate-limit'
+import { rateLimit, type Store } from 'express-rate-limit'
 import fastify, { type FastifyInstance } from 'fastify'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { type Cluster, HearsayError } from '../../ts/index.js'
@@ -452,4 +452,46 @@ test('a late response adds to the count of a server that still skips the owner',
   t.is(await hits(a, key), 1)
   await response
   t.is(await hits(a, key), 5)
+})
+
+const PREFIX_MISSING = { code: 'ERR_HEARSAY_OPTION', message: /a function computes .*`prefix`/ }
+
+test('an express limiter whose limit is a function needs a prefix, and then counts separately', async (t) => {
+  await using tc = await createSteadyCluster(1)
+  const logger = { error() {}, warn() {} }
+  const storeOf = (limit: number | (() => number), prefix?: string): HearsayStore => {
+    const store = new HearsayStore(tc.clusters[0] as Cluster, { prefix })
+    rateLimit({ windowMs: 600_000, limit, store, validate: false, logger } as never)
+    return store
+  }
+  t.throws(() => storeOf(() => 5), PREFIX_MISSING)
+  const all = [storeOf(() => 100, 'pages:'), storeOf(() => 5, 'login:'), storeOf(5)]
+  for (const store of all) t.is(await hits(store, 'ada'), 1)
+})
+
+test('a Fastify limiter with a function needs its own prefix, unless it belongs to a route', async (t) => {
+  await using tc = await createSteadyCluster(1)
+  const storeOf = (prefix?: string) => fastifyStore(tc.clusters[0] as Cluster, { prefix })
+  for (const computed of [{ max: () => 1 }, { timeWindow: () => 600_000 }]) {
+    const register = async () =>
+      void (await fastify().register(rateLimitPlugin, { ...computed, store: storeOf() }))
+    await t.throwsAsync(register, PREFIX_MISSING)
+  }
+
+  const [app, store] = [fastify(), storeOf('app:')]
+  await app.register(rateLimitPlugin, { global: false, timeWindow: 600_000, store })
+  const max = () => 1
+  for (const shared of [{}, { store }, { store: storeOf() }])
+    t.throws(() => app.rateLimit({ max, ...shared }), PREFIX_MISSING)
+  const routes = {
+    '/route': { config: { rateLimit: { max } } },
+    '/login': { onRequest: app.rateLimit({ max, store: storeOf('login:') }) },
+    '/reset': { onRequest: app.rateLimit({ max, store: storeOf('reset:') }) },
+    // Options that repeat the plugin's store still count by their limits.
+    '/hour': { onRequest: app.rateLimit({ max: 1, timeWindow: 3_600_000, store }) },
+    '/day': { onRequest: app.rateLimit({ max: 1, timeWindow: 86_400_000, store }) },
+  }
+  for (const [url, options] of Object.entries(routes)) app.get(url, options, async () => 'page')
+  for (const status of [200, 429])
+    for (const url of Object.keys(routes)) t.is((await app.inject(url)).statusCode, status, url)
 })

@@ -78,7 +78,8 @@ export class HearsayStore {
   /**
    * Receives the limiter's options. Called by express-rate-limit.
    *
-   * @throws `ERR_HEARSAY_OPTION` if `windowMs` or `limit` is not numeric. `rateLimit()` then throws that error.
+   * @throws `ERR_HEARSAY_OPTION` if `windowMs` or `limit` is not numeric, or if `limit` is a function and the store
+   * has no `prefix`. `rateLimit()` then throws that error.
    */
   init({ windowMs, limit }: { windowMs: number; limit?: unknown }): void {
     this.#initError = undefined
@@ -203,9 +204,9 @@ export interface FastifyStore {
  * Creates a store class for `@fastify/rate-limit` that counts hits across all servers.
  *
  * Each route counts separately. Limiters from `createRateLimit` or `rateLimit` share their counts if `max`
- * and `timeWindow` are equal. If either is a function, pass that limiter a `store` with a `prefix`.
+ * and `timeWindow` are equal. If either is a function, pass that limiter its own `store` with a `prefix`.
  *
- * @throws `ERR_HEARSAY_OPTION`, also from the plugin if it cannot parse a `timeWindow`.
+ * @throws `ERR_HEARSAY_OPTION`, also from the plugin if such a `prefix` is missing or a `timeWindow` is invalid.
  * @example
  * ```ts
  * import rateLimit from '@fastify/rate-limit'
@@ -227,6 +228,7 @@ export function fastifyStore(
   const counters = countingOn(cluster, keysMax)
 
   return class Store implements FastifyStore {
+    /** Lets `child` of the plugin's store recognize a limiter's own store. */
     static readonly prefix = options.prefix
     readonly #over: OverLimitPolicy
     readonly #prefix: string
@@ -254,10 +256,11 @@ export function fastifyStore(
       const limiter: FastifyLimiter = route
       const { method = '', url = '' } = limiter.routeInfo ?? {}
       if (url !== '') return new Store(limiter, `${method} ${url} `)
-      // Limiters from `fastify.createRateLimit()` have no route, and the plugin ignores their option `store`.
-      const { prefix } = (limiter.store ?? {}) as RateLimitOptions
-      requirePrefixIfComputed(prefix, limiter.max, limiter.timeWindow)
-      return new Store(limiter, prefix ?? `${limiter.max}/${limiter.timeWindow} `)
+      // Limiters from `fastify.createRateLimit()` have no route, and the plugin passes their `store` on unused.
+      const OwnStore = limiter.store as typeof Store | undefined
+      if (OwnStore !== Store && OwnStore?.prefix !== undefined) return new OwnStore(limiter)
+      requirePrefixIfComputed(undefined, limiter.max, limiter.timeWindow)
+      return new Store(limiter, `${limiter.max}/${limiter.timeWindow} `)
     }
 
     #count(act: CounterOp, key: string, callback: FastifyCallback, timeWindow: number, max: number): void {

@@ -10,6 +10,7 @@ import test from 'ava'
 import { MemoryStore, rateLimit } from 'express-rate-limit'
 import Fastify from 'fastify'
 import { RateLimiterMemory, RateLimiterRes } from 'rate-limiter-flexible'
+import type { Cluster } from '../../../ts/index.js'
 import { fastifyStore, HearsayStore, HearsayThrottlerStorage } from '../../../ts/integrations/rate-limit.js'
 import { RateLimiterHearsay } from '../../../ts/integrations/rate-limiter-flexible.js'
 import type { TestCluster } from '../../../ts/testing.js'
@@ -118,7 +119,7 @@ test.serial('express-rate-limit behaves as with its memory store', (t) =>
 )
 
 /** Returns the function that performs a call on one Fastify server. */
-async function fastifyServer(options: Untyped, route: Untyped) {
+async function fastifyServer(options: Untyped, route: Untyped, checkStore?: Untyped) {
   const app = Fastify()
   await app.register(fastifyRateLimit, { ...options, keyGenerator: ({ key }: Untyped) => key })
   const hooks: Record<string, Untyped> = {}
@@ -128,7 +129,7 @@ async function fastifyServer(options: Untyped, route: Untyped) {
   app.get('/a', () => '').get('/b', () => '')
   for (const url of ['/c', '/d']) app.get(url, { config: { rateLimit: route } }, () => '')
   // Difference: limiters of `createRateLimit` with equal limits share their counts. So there is only one.
-  const check = app.createRateLimit({ ...route, store: options.store }) as Untyped
+  const check = app.createRateLimit({ ...route, store: checkStore }) as Untyped
   return async ([name, key, argument]: Call) => {
     const request = { key, routeOptions: {} }
     if (name === 'check') return check(request, argument)
@@ -149,9 +150,13 @@ test.serial('@fastify/rate-limit behaves as with its memory store', (t) =>
     })
     const [options, route] = [{ ...drawLimits(), exponentialBackoff: pick(false, false, true) }, drawLimits()]
     const memory = await fastifyServer(options, route)
-    const own = { ...PATIENT, prefix: `fastify ${seed}:` }
-    const stores = tc.clusters.map((cluster) => fastifyStore(cluster, own))
-    const servers = await Promise.all(stores.map((store) => fastifyServer({ ...options, store }, route)))
+    const storeOf = (cluster: Cluster, name: string) =>
+      fastifyStore(cluster, { ...PATIENT, prefix: `${name} ${seed}:` })
+    const servers = await Promise.all(
+      tc.clusters.map((cluster) =>
+        fastifyServer({ ...options, store: storeOf(cluster, 'fastify') }, route, storeOf(cluster, 'check')),
+      ),
+    )
     const keys = drawKeys(pick, seed)
     // Difference: `exponentialBackoff` lasts as long as its header says. The memory store ends it after one window.
     const checks = options.exponentialBackoff ? [{}] : [{}, {}, { increment: false }, { refund: true }]

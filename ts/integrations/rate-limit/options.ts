@@ -39,12 +39,15 @@ export const DEFAULT_WINDOW_MS = 60_000
 export const defaultPrefixOf = (windowMs: number | undefined, limit: number | undefined): string =>
   `${windowMs ?? ''}${limit === undefined ? '' : `/${limit}`}:`
 
-/** Throws `ERR_HEARSAY_OPTION` if a function computes a limit or window, because no default prefix can tell two apart. */
+/**
+ * Throws `ERR_HEARSAY_OPTION` if a limiter without a prefix has a function as its limit or window. The function's text
+ * cannot serve as a prefix, because it differs between builds.
+ */
 export function requirePrefixIfComputed(prefix: string | undefined, ...settings: unknown[]): void {
   if (prefix !== undefined || !settings.some((setting) => typeof setting === 'function')) return
   const cause =
     'a function computes the limit or window of this limiter, so it would share its counts with others'
-  throw new HearsayError('ERR_HEARSAY_OPTION', `${cause}. Give it a \`store\` of its own, with a \`prefix\``)
+  throw new HearsayError('ERR_HEARSAY_OPTION', `${cause}. Pass it its own \`store\`, with a \`prefix\``)
 }
 
 /** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an unknown or invalid option. */
