@@ -12,6 +12,7 @@ import { currentMember } from '../../ts/lazy-cluster.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { catchUpAfterFallback, createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 interface Posts {
@@ -570,4 +571,52 @@ test('a failure of onGap aborts the subscription, and onGap must be a function',
   const reader = events.subscribe('posts', { lastEventId: '!', onGap: () => Promise.reject(cause) })
   t.is((await t.throwsAsync(reader.next(), { name: 'AbortError' })).cause, cause)
   t.throws(() => events.subscribe('posts', { onGap: 'reload' as never }), { code: 'ERR_HEARSAY_ARGUMENT' })
+})
+
+/** Resumes a client, and resolves with the number of calls of `onGap` once the replay is over. */
+async function countGaps(events: HearsayEvents<Posts>, lastEventId: string | undefined): Promise<number> {
+  let gaps = 0
+  const reader = events.subscribe('posts', { lastEventId, onGap: () => gaps++ })
+  await events.publish('posts', -1)
+  for await (const [, post] of reader) if (post === -1) break
+  return gaps
+}
+
+const postsOf = (cluster: Cluster | undefined) =>
+  new HearsayEvents<Posts>(cluster as Cluster, { keepMs: 600_000 })
+
+/** Publishes an event that servers without a subscription do not get. */
+async function publishUnheard(tc: TestCluster, index: number): Promise<void> {
+  await postsOf(tc.clusters[index]).publish('posts', 1)
+  // Members keep a broadcast for a second, for a subscriber that is about to start.
+  await sleep(1_100)
+}
+
+for (const [exit, gaps] of [
+  ['stop', 1],
+  ['leave', 0],
+] as const) {
+  test(`onGap is called ${gaps} times after the ${exit} of the only server that kept an event`, async (t) => {
+    await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
+    const [a, b] = [postsOf(tc.clusters[0]), postsOf(tc.clusters[1])]
+    const lastEventId = await publishForId(a, 0)
+    await publishUnheard(tc, 2)
+    await tc.clusters[2]?.[exit]()
+    await until(() => tc.clusters.slice(0, 2).every(({ size }) => size === 2))
+    t.is(await countGaps(b, lastEventId), gaps)
+    const restarted = postsOf(await tc.restart(2))
+    await until(() => tc.clusters[2]?.size === 3)
+    t.is(await countGaps(restarted, lastEventId), gaps, 'also on the successor of that server')
+    t.is(await countGaps(a, lastEventId), 0, 'not on a server that has received all events of the topic')
+    const laterId = await publishForId(a, 2)
+    t.is(await countGaps(postsOf(await tc.add()), laterId), 0, 'not for an ID from after the exit')
+  })
+}
+
+test('onGap reports a crash that no server has seen', async (t) => {
+  await using before = await Cluster.start()
+  const lastEventId = await publishForId(postsOf(before), 0)
+  await before.stop()
+  await using restarted = await Cluster.start()
+  t.is(await countGaps(postsOf(restarted), lastEventId), 1)
 })

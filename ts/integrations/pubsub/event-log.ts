@@ -155,6 +155,8 @@ interface HistoryPage {
   from?: HistoryRequest['from']
   /** Only in the last page. */
   removed?: WireRemoval[]
+  /** Only in the last page: the time since this server last saw a crash, which a newer server cannot know. */
+  crashAgeMs?: number | undefined
 }
 
 /**
@@ -171,6 +173,7 @@ const isHistoryPage = recordOf<HistoryPage>({
   events: listOf(tupleOf<HistoryPage['events'][number]>(isCount, isNumber, ...WIRE_EVENT_VALIDATORS)),
   from: optional(isPosition),
   removed: optional(listOf(isWireRemoval)),
+  crashAgeMs: optional(isNumber),
 })
 
 /**
@@ -203,6 +206,8 @@ export class EventLog {
   #transferred = { upTo: 0, peers: [] as string[] }
   #fetchBatch: { topics: string[]; done: Promise<boolean> } | undefined
   #sweepTimer: Timer | undefined
+  /** When a crash was last detected, by `performance.now()`. Events that only the crashed member kept are lost. */
+  #crashedAt: number | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
@@ -219,7 +224,13 @@ export class EventLog {
     })
     // A member that was unknown or unreachable may have events that this server could not fetch, so fetch past
     // events again.
-    peerFeedOf(cluster).follow({ up: () => this.#invalidateHistory(this.#topics.keys()) })
+    peerFeedOf(cluster).follow({
+      up: () => this.#invalidateHistory(this.#topics.keys()),
+      // A member that restarts quickly is replaced without being declared dead.
+      down: ({ liveness }) => {
+        if (liveness !== 'left') this.#recordCrash(performance.now())
+      },
+    })
     void this.#abortOnStop()
   }
 
@@ -366,8 +377,13 @@ export class EventLog {
     const client = { since: cursor.since - epochOffset, numbers: cursor.numbers }
     const missed = [...topic.retained.values()].filter((event) => lacksEvent(client, markOf(event)))
     const { retained, lastRemoved, subscribedAt } = topic
-    const knownSince = Math.min(now - this.#keepMs, subscribedAt - epochOffset)
-    const isComplete = isFetched && !mayHaveGap(client, { retained, lastRemoved, knownSince })
+    const past = {
+      retained,
+      lastRemoved,
+      keptSince: Math.max(now - this.#keepMs, this.#crashedAt ?? Number.NEGATIVE_INFINITY),
+      subscribedAt: subscribedAt - epochOffset,
+    }
+    const isComplete = isFetched && !mayHaveGap(client, past)
     if (!isComplete && !requestsWholeBuffer(cursor)) void reportGap(topic, reader)
     reader.options.max += missed.length
     for (const { wire } of sortForReplay(missed)) {
@@ -461,6 +477,9 @@ export class EventLog {
       for (let isRetry = false; ; isRetry = true) {
         const others = this.#cluster.members().filter(({ name }) => name !== own)
         const outcomes = await Promise.all(others.map(({ name }) => this.#fetchFrom(name, topics)))
+        // A death can predate this log, or its event can still be queued.
+        for (const { goneAt = epochMs() } of this.#cluster.members({ liveness: 'dead' }))
+          this.#recordCrash(performance.now() - (epochMs() - goneAt))
         // If a server has left during the fetch, repeat the fetch once. The leaving server may have handed
         // its events to a server that had already responded.
         if (isRetry || !outcomes.includes('gone')) return !outcomes.includes('late')
@@ -495,6 +514,7 @@ export class EventLog {
           if (topic === undefined || topic.retained.has(publisher + number)) continue
           recordRemoval(topic, { publisher, number, at: now - ageMs })
         }
+        if (history.crashAgeMs !== undefined) this.#recordCrash(now - history.crashAgeMs)
         from = history.from
       }
       return 'complete'
@@ -506,6 +526,10 @@ export class EventLog {
       fallbacksOf(this.#cluster).record('events', server)
       return 'late'
     }
+  }
+
+  #recordCrash(at: number): void {
+    this.#crashedAt = Math.max(this.#crashedAt ?? at, at)
   }
 
   #pageTimeoutMs(lanMs: number, member: string): number {
@@ -608,7 +632,8 @@ export class EventLog {
         events.push([index, now - at, ...wire])
       }
     }
-    return { events, removed: this.#lastRemovals(topics, now) }
+    const crashAgeMs = this.#crashedAt === undefined ? undefined : now - this.#crashedAt
+    return { events, removed: this.#lastRemovals(topics, now), crashAgeMs }
   }
 
   #lastRemovals(topics: readonly string[], now: number): WireRemoval[] {

@@ -30,8 +30,8 @@ export interface SubscribeOptions {
    * The subscription continues, and does not wait for a returned promise. If the function throws or rejects,
    * the loop throws an `AbortError` with that `cause`.
    *
-   * It is also called for a malformed ID, if another server does not send its events in time, and if the ID
-   * is too old to tell. It is not called for the ID `'0'`.
+   * It is also called for a malformed ID, if another server does not send its events in time, if a member has
+   * crashed since, and if the ID is too old to tell. It is not called for the ID `'0'`.
    */
   onGap?: (() => unknown) | undefined
 }

@@ -28,8 +28,10 @@ export interface TopicPast {
   retained: ReadonlyMap<string, { at: number }>
   /** The newest event that has expired or was evicted, on this server or on one that it fetched from. */
   lastRemoved: EventMark | undefined
-  /** Every event after this time is retained, or is no newer than `lastRemoved`. */
-  knownSince: number
+  /** No event after this time has expired unnoticed, or was lost in a known crash. */
+  keptSince: number
+  /** This server has itself received every event after this time. */
+  subscribedAt: number
 }
 
 /** Whether the client has not received this event. */
@@ -47,14 +49,17 @@ export function lacksEvent(
  */
 export function mayHaveGap(client: ClientPosition, past: TopicPast): boolean {
   if (past.lastRemoved !== undefined && lacksEvent(client, past.lastRemoved)) return true
-  return lastReceivedAt(client, past) < past.knownSince
+  const times = knownTimesOf(client, past)
+  const upToDateAt = Math.max(client.since, ...times)
+  if (upToDateAt >= past.subscribedAt) return false
+  // If no server knows the client's last events, their servers have crashed, and later events may be lost too.
+  return times.length === 0 || upToDateAt < past.keptSince
 }
 
-/** The latest time at which the client is known to have been up to date. */
-function lastReceivedAt({ since, numbers }: ClientPosition, { retained, lastRemoved }: TopicPast): number {
-  const times = [...numbers].map(([publisher, number]) => {
+/** When the client's last events were published, as far as this server knows them. */
+function knownTimesOf({ numbers }: ClientPosition, { retained, lastRemoved }: TopicPast): number[] {
+  return [...numbers].flatMap(([publisher, number]) => {
     if (lastRemoved?.publisher === publisher && lastRemoved.number === number) return lastRemoved.at
-    return retained.get(publisher + number)?.at ?? since
+    return retained.get(publisher + number)?.at ?? []
   })
-  return Math.max(since, ...times)
 }
