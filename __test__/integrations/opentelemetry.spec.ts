@@ -1,6 +1,9 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { tracingChannel } from 'node:diagnostics_channel'
 import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import {
   type Context,
   context,
@@ -40,13 +43,14 @@ test.beforeEach(() => exporter.reset())
 async function start(
   t: ExecutionContext,
   count: number,
-  options: ClusterOptions = {},
+  options: ClusterOptions | ((n: number) => ClusterOptions) = {},
   how?: InstrumentOptions,
 ) {
   const all: Cluster[] = []
   for (let n = 0; n < count; n++) {
     const seeds = all.slice(0, 1).map(({ self }) => self.address)
-    const cluster = await startSteadyMember({ name: `m${n}`, seeds, tags: { n: String(n) }, ...options })
+    const own = typeof options === 'function' ? options(n) : options
+    const cluster = await startSteadyMember({ name: `m${n}`, seeds, tags: { n: String(n) }, ...own })
     t.teardown(() => cluster.stop())
     instrument(cluster, how)
     all.push(cluster)
@@ -606,7 +610,9 @@ test('the SDK collects all Prometheus metrics, including histograms and the lead
     }
     return { all, value }
   }
-  const [a, b] = await start(t, 2)
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-otel-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  const [a, b] = await start(t, 2, (n) => ({ storage: { path: join(directory, `${n}`) } }))
   b.respond('price', () => 1)
   await a.request('m1', 'price')
   await a.state.update('n', () => 1)
@@ -636,6 +642,26 @@ test('the SDK collects all Prometheus metrics, including histograms and the lead
   t.like(value('hearsay.lock_wait', { outcome: 'ok' }), { count: 1 })
   await post.stop()
   t.is((await collect()).value('hearsay.leader'), 0)
+
+  const job = a.leadEach('orders', ['1', '2'], async (_, { signal }) => void (await once(signal, 'abort')))
+  await a.roster('users').join(() => {})
+  await until(() => /^hearsay_job_worker_keys.* 2$/m.test(a.prometheus()))
+  await until(() => /^hearsay_roster_members.*"active".* 1$/m.test(a.prometheus()))
+  const working = await collect()
+  t.is(working.all.length, a.prometheus().match(/^# TYPE/gm)?.length ?? 0)
+  t.is(working.value('hearsay.job_worker_keys', { name: 'orders', worker: 'm0' }), 2)
+  t.is(working.value('hearsay.roster_members', { roster: 'users', status: 'active' }), 1)
+  await job.stop()
+  await until(() => !a.prometheus().includes('hearsay_job_workers{'))
+  await collect()
+  t.is((await collect()).value('hearsay.job_workers', { name: 'orders' }), 0, 'a job that is gone stays at 0')
+
+  for (let n = 0; n < 100; n++) b.state.set(`key ${n}`, n)
   await a.stop()
-  t.is((await collect()).value('hearsay.healthy'), 0)
+  const stopped = await collect()
+  t.is(stopped.value('hearsay.healthy'), 0)
+  t.true(
+    Number(stopped.value('hearsay.store_keys', { 'hearsay.member': 'm1' })) >= 100,
+    'no member is skipped',
+  )
 })
