@@ -4,9 +4,11 @@ import * as hocuspocus from '@hocuspocus/server'
 import { type DirectConnection, type Extension, Hocuspocus } from '@hocuspocus/server'
 import test, { type ExecutionContext } from 'ava'
 import { applyUpdate, Doc, encodeStateAsUpdate, mergeUpdates } from 'yjs'
+import { installedVersion } from '../../ts/common/supported.js'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { Editor } from '../support/hocuspocus.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
 import { until } from '../support/until.js'
@@ -533,4 +535,50 @@ test('a save reads the database only after a failure, and continues if that read
     await connection.disconnect()
     t.deepEqual([storedText(database), reads > 0], ['a', hasFailure])
   }
+})
+
+/** Earlier versions remove a cursor with the connection that first sent it, with any extension. */
+const [major = 0, minor = 0] =
+  installedVersion(import.meta.url, '@hocuspocus/server')
+    ?.split('.')
+    .map(Number) ?? []
+const withMovingCursors = major > 4 || (major === 4 && minor >= 11) ? test : test.skip
+
+withMovingCursors('a cursor survives the old connection of an editor that has changed servers', async (t) => {
+  await using tc = await createSteadyCluster(2)
+  const [first, second] = (await Promise.all(
+    tc.clusters.map(async (cluster) => {
+      const extensions = [new HearsayDocuments(cluster, hocuspocus, { timeoutMs: 60_000 })]
+      const options = { port: 0, address: '127.0.0.1', quiet: true, stopOnSignals: false, extensions }
+      const server = new hocuspocus.Server(options)
+      await server.listen()
+      t.teardown(() => server.destroy())
+      return server
+    }),
+  )) as [hocuspocus.Server, hocuspocus.Server]
+  const open = async ({ address }: hocuspocus.Server): Promise<Editor> => {
+    const editor = await Editor.open(address.port, 'notes')
+    t.teardown(() => editor.socket.close())
+    return editor
+  }
+  const [ANN, BOB] = [1, 2]
+  const documents = () => [first, second].map((server) => server.hocuspocus.documents.get('notes'))
+  const clocksOf = (id: number): string =>
+    String(documents().map((document) => document?.awareness.getStates().get(id)?.clock ?? 'none'))
+
+  const [oldAnn, bob] = [await open(first), await open(first), await open(first)]
+  oldAnn.sendCursor(ANN, 1)
+  bob.sendCursor(BOB, 1)
+  const newAnn = await open(second)
+  await until(() => clocksOf(ANN) === '1,1' && clocksOf(BOB) === '1,1')
+  newAnn.sendCursor(ANN, 2)
+  await until(() => clocksOf(ANN) === '2,2')
+  oldAnn.socket.close()
+  await until(() => documents()[0]?.getConnectionsCount() === 2)
+  t.is(clocksOf(ANN), '2,2')
+
+  // Bob has not moved, so his cursor leaves with his connection.
+  bob.socket.close()
+  await until(() => clocksOf(BOB) === 'none,none')
+  t.is(clocksOf(ANN), '2,2')
 })
