@@ -6,7 +6,7 @@ import { ROOT, run, tally, which } from './tools.mjs'
 
 const FOLDER = join(ROOT, '.cache', 'lint')
 const ACTIONLINT = 'github.com/rhysd/actionlint/cmd/actionlint@v1.7.12'
-const ZIZMOR = 'zizmor==1.32.0'
+const ZIZMOR = 'zizmor==1.34.0'
 const KUBERNETES = 'kubernetes-validate==1.37.0'
 /** The command that installs a Python package. Each has its own folder, because pip does not add to an existing one. */
 const pip = (folder, wanted) => [
