@@ -4,8 +4,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { ClusterRegistry, Registry } from '@prometheus-io/client'
 import test from 'ava'
-import { AggregatorRegistry, Registry } from 'prom-client'
+import * as predecessor from 'prom-client'
 import { addProbe } from '../../ts/health/probes.js'
 import { Cluster, HearsayError } from '../../ts/index.js'
 import type { Family } from '../../ts/operation/metrics/families.js'
@@ -105,7 +106,7 @@ test('byte counters include broadcasts and requests', async (t) => {
   t.true(sampleOf(b.prometheus(), 'hearsay_bytes_total{channel="stream",direction="received"}') > 200_000)
 })
 
-test('requests have a latency histogram with a bounded number of topics, also in prom-client', async (t) => {
+test('requests have a latency histogram with a bounded number of topics, also in a registry', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   a.respond('slow', () => sleep(30))
   await a.request('a', 'slow')
@@ -113,9 +114,9 @@ test('requests have a latency histogram with a bounded number of topics, also in
   await t.throwsAsync(a.namespace('library').request('a', 'user/7'))
   await a.claim('internal requests do not count')
   for (let n = 0; n < 100; n++) await t.throwsAsync(a.request('a', `order/${n}`))
-  const registry = new Registry()
-  a.registerMetrics(registry)
-  for (const text of [a.prometheus(), await registry.metrics()]) {
+  const registries = [new Registry(), new predecessor.Registry()]
+  for (const registry of registries) a.registerMetrics(registry)
+  for (const text of [a.prometheus(), ...(await Promise.all(registries.map((one) => one.metrics())))]) {
     const of = (series: string): number => sampleOf(text, `hearsay_request_duration_seconds_${series}`)
     t.regex(text, /^# TYPE hearsay_request_duration_seconds histogram$/m)
     t.is(of('bucket{topic="slow",outcome="ok",le="0.025"}'), 0)
@@ -143,52 +144,59 @@ needing('promtool')('promtool check metrics reports no problems', async (t) => {
   t.is(checked.status, 0)
 })
 
-test('registerMetrics() adds the metrics to a prom-client registry, and can remove them', async (t) => {
-  await using a = await startSteadyMember({ name: 'a' })
-  await using b = await startSteadyMember({ name: 'b', seeds: [a.self.address] })
-  const registry = new Registry()
-  const remove = a.registerMetrics(registry)
-  t.regex(await registry.metrics(), /^hearsay_members\{liveness="alive"\} 2$/m)
-  const clash = t.throws(() => b.registerMetrics(registry)) as HearsayError
-  t.is(clash.code, 'ERR_HEARSAY_ARGUMENT')
-  const removeB = b.registerMetrics(registry, { labels: { member: 'b' } })
-  const both = await registry.metrics()
-  t.regex(both, /^hearsay_members\{liveness="alive"\} 2$/m)
-  t.regex(both, /^hearsay_members\{liveness="alive",member="b"\} 2$/m)
-  remove()
-  t.notRegex(await registry.metrics(), /^hearsay_members\{liveness="alive"\} 2$/m)
-  removeB()
-  t.is((await registry.metrics()).trim(), '')
+const CLIENTS = {
+  '@prometheus-io/client': { Registry, ClusterRegistry },
+  'prom-client': { Registry: predecessor.Registry, ClusterRegistry: predecessor.AggregatorRegistry },
+}
 
-  const open = new Registry()
-  open.setContentType(Registry.OPENMETRICS_CONTENT_TYPE as never)
-  a.registerMetrics(open as never)
-  t.regex(await open.metrics(), /^hearsay_joins_total 1$/m)
-  t.throws(() => a.registerMetrics({} as never), { message: /Registry of prom-client/ })
-})
+for (const [name, client] of Object.entries(CLIENTS)) {
+  test(`${name}: registerMetrics() adds the metrics to a registry, and can remove them`, async (t) => {
+    await using a = await startSteadyMember({ name: 'a' })
+    await using b = await startSteadyMember({ name: 'b', seeds: [a.self.address] })
+    const registry = new client.Registry()
+    const remove = a.registerMetrics(registry)
+    t.regex(await registry.metrics(), /^hearsay_members\{liveness="alive"\} 2$/m)
+    const clash = t.throws(() => b.registerMetrics(registry)) as HearsayError
+    t.is(clash.code, 'ERR_HEARSAY_ARGUMENT')
+    const removeB = b.registerMetrics(registry, { labels: { member: 'b' } })
+    const both = await registry.metrics()
+    t.regex(both, /^hearsay_members\{liveness="alive"\} 2$/m)
+    t.regex(both, /^hearsay_members\{liveness="alive",member="b"\} 2$/m)
+    remove()
+    t.notRegex(await registry.metrics(), /^hearsay_members\{liveness="alive"\} 2$/m)
+    removeB()
+    t.is((await registry.metrics()).trim(), '')
 
-test('aggregation over node:cluster workers sums per-member counters but not cluster-wide gauges', async (t) => {
-  await using a = await Cluster.start({ name: 'a' })
-  await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
-  await a.waitFor({ members: 2, timeoutMs: 60_000 })
-  a.state.set('k', 1)
-  await b.ready({ timeoutMs: 60_000 })
-  await until(() => b.state.has('k'))
-  const workers = [a, b].map((cluster) => {
-    const registry = new Registry()
-    cluster.registerMetrics(registry)
-    return registry
+    const open = new client.Registry()
+    open.setContentType(client.Registry.OPENMETRICS_CONTENT_TYPE as never)
+    a.registerMetrics(open as never)
+    t.regex(await open.metrics(), /^hearsay_joins_total 1$/m)
+    t.throws(() => a.registerMetrics({} as never), { message: new RegExp(`Registry of .*${name}`) })
   })
-  // This is the form in which the primary process receives them.
-  const snapshots = await Promise.all(workers.map((registry) => registry.getMetricsAsJSON()))
-  const text = await AggregatorRegistry.aggregate(snapshots).metrics()
-  t.is(sampleOf(text, 'hearsay_healthy'), 1)
-  t.is(sampleOf(text, 'hearsay_members{liveness="alive"}'), 2)
-  t.is(sampleOf(text, 'hearsay_store_keys'), 1)
-  t.is(sampleOf(text, 'hearsay_store_full'), 0)
-  t.regex(text, /^hearsay_info\{version="[^"]+"\} 1$/m)
-  t.is(sampleOf(text, 'hearsay_joins_total'), 2)
-})
+
+  test(`${name}: aggregation over node:cluster workers sums per-member counters but not cluster-wide gauges`, async (t) => {
+    await using a = await Cluster.start({ name: 'a' })
+    await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+    await a.waitFor({ members: 2, timeoutMs: 60_000 })
+    a.state.set('k', 1)
+    await b.ready({ timeoutMs: 60_000 })
+    await until(() => b.state.has('k'))
+    const workers = [a, b].map((cluster) => {
+      const registry = new client.Registry()
+      cluster.registerMetrics(registry)
+      return registry
+    })
+    // This is the form in which the primary process receives them.
+    const snapshots = await Promise.all(workers.map((registry) => registry.getMetricsAsJSON()))
+    const text = await client.ClusterRegistry.aggregate(snapshots).metrics()
+    t.is(sampleOf(text, 'hearsay_healthy'), 1)
+    t.is(sampleOf(text, 'hearsay_members{liveness="alive"}'), 2)
+    t.is(sampleOf(text, 'hearsay_store_keys'), 1)
+    t.is(sampleOf(text, 'hearsay_store_full'), 0)
+    t.regex(text, /^hearsay_info\{version="[^"]+"\} 1$/m)
+    t.is(sampleOf(text, 'hearsay_joins_total'), 2)
+  })
+}
 
 test('a registry can be scraped after its member has stopped, and reports it as unhealthy', async (t) => {
   const a = await Cluster.start()

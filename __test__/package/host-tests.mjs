@@ -90,5 +90,6 @@ export const HOST_TESTS = {
   '@trpc/server': { scenarios: ['pubsub'] },
   express: { scenarios: ['request-handler', 'sessions', 'rate-limit'] },
   fastify: { scenarios: ['request-handler', 'sessions', 'rate-limit'] },
+  '@prometheus-io/client': { specs: ['../operation/metrics'] },
   'prom-client': { specs: ['../operation/metrics'] },
 }

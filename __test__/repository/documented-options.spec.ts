@@ -6,10 +6,10 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { register } from '@prometheus-io/client'
 import test from 'ava'
 import { createCache } from 'cache-manager'
 import { Keyv } from 'keyv'
-import { register } from 'prom-client'
 import { createStorage } from 'unstorage'
 import { cache, KeyvStore } from '../../ts/cache/index.js'
 import { Cluster, lazyCluster } from '../../ts/index.js'
@@ -151,7 +151,7 @@ test('requestHandler takes readToken, an async authorize, allowedOrigins and all
   t.is(await status('POST', '/v1/backup', { ...admin, origin: 'https://other.example.com' }), 403)
 })
 
-test('registerMetrics takes the default registry of prom-client, with labels for each member', async (t) => {
+test('registerMetrics takes the default registry of the Prometheus client, with labels for each member', async (t) => {
   a.registerMetrics(register, { labels: { member: 'a' } })
   b.registerMetrics(register, { labels: { member: 'b' } })
   t.deepEqual((await register.metrics()).match(/^hearsay_healthy\{.*\}/gm), [

@@ -1,7 +1,7 @@
 import { type EventEmitter, once } from 'node:events'
 import { createServer } from 'node:http'
+import { Registry } from '@prometheus-io/client'
 import test from 'ava'
-import { Registry } from 'prom-client'
 import {
   type Answer,
   Cluster,
@@ -160,7 +160,7 @@ const operations = async (is: Is, cluster: Cluster): Promise<void> => {
   is<void>()(await cluster.forceLeave('b'))
   is<string | undefined>()((await cluster.recoverQuorum({ timeoutMs: 1_000 })).plan)
   is<boolean>()(await cluster.bootstrapLocks({ timeoutMs: 1_000 }))
-  // @ts-expect-error a registry of prom-client
+  // @ts-expect-error a registry of the Prometheus client
   cluster.registerMetrics({})
   // @ts-expect-error a number
   await cluster.listen({ port: '7947' })

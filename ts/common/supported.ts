@@ -55,6 +55,7 @@ const UNCHECKED = {
   '@trpc/server': { entry: 'pubsub', versions: ['11.25.2', '12.0.0'] },
   express: { entry: '', versions: ['5.3.0', '6.0.0'] },
   fastify: { entry: '', versions: ['5.12.10', '6.0.0'] },
+  '@prometheus-io/client': { entry: '', versions: ['0.16.1', '0.17.0'] },
   'prom-client': { entry: '', versions: ['15.1.3', '16.0.0'] },
 } as const
 

@@ -25,7 +25,7 @@ declare const Server: typeof import('socket.io').Server
 declare const io: import('socket.io').Server
 declare const socket: import('socket.io-client').Socket
 declare const wss: import('ws').WebSocketServer
-declare const client: typeof import('prom-client')
+declare const client: typeof import('@prometheus-io/client')
 declare const cron: typeof import('node-cron').default
 declare const z: typeof import('zod').z
 declare const t: ReturnType<typeof import('@trpc/server').initTRPC.create<Record<never, never>>>

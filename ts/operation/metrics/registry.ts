@@ -4,7 +4,7 @@ import { perProcess } from '../../common/per-process.js'
 import { setImmediate } from '../../common/timers.js'
 import type { Aggregator, Family, Sample } from './families.js'
 
-/** The part of a prom-client `Registry` that hearsay needs. */
+/** The part of a `Registry` of `@prometheus-io/client` or prom-client that hearsay needs. */
 export interface MetricRegistry {
   /** Adds a metric family. */
   registerMetric(metric: never): void
@@ -93,7 +93,10 @@ export function register(
   options: RegisterOptions = {},
 ): () => void {
   if (typeof registry?.registerMetric !== 'function' || typeof registry.removeSingleMetric !== 'function') {
-    throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'the registry must be a Registry of prom-client')
+    throw new HearsayError(
+      'ERR_HEARSAY_ARGUMENT',
+      'the registry must be a Registry of @prometheus-io/client or prom-client',
+    )
   }
   const labels = { ...knownOptions(options, ['labels']).labels }
   const key = JSON.stringify(Object.entries(labels).sort())
