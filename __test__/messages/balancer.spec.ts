@@ -289,3 +289,38 @@ for (const [title, answersProbes, expected] of [
     }
   })
 }
+
+inVirtualTime(
+  'discover lists healthy, draining, blocked and suspected members in turn, each shuffled',
+  async (t) => {
+    const { balancer, members, blocked } = world(1, 0, { slots: 1, deaths: 0 })
+    const [api, draining] = [{ role: 'api' }, { role: 'api', 'hearsay.draining': 'true' }]
+    members.push(
+      { ...member('suspect', draining), liveness: 'suspect' },
+      member('blocked-1', api),
+      member('blocked-2', draining),
+      ...[1, 2].map((n) => member(`draining-${n}`, draining)),
+      ...[1, 2, 3].map((n) => member(`healthy-${n}`, api)),
+      member('other', { role: 'db' }),
+      // A member lists itself while it leaves.
+      { ...member('left', api), liveness: 'left' },
+    )
+    for (const name of ['suspect', 'blocked-1', 'blocked-2']) blocked.set(name, true)
+    const orders = Array.from(
+      { length: 2_400 },
+      () => `${balancer.discover({ tags: api }).map(({ name }) => name)}`,
+    )
+    t.deepEqual(
+      new Set(orders.map((order) => order.replace(/-\d/g, ''))),
+      new Set(['healthy,healthy,healthy,draining,draining,blocked,blocked,suspect']),
+    )
+    // Each of the 6 x 2 x 2 orders is expected 100 times, with a standard deviation of 10.
+    const counts = [...Map.groupBy(orders, String).values()].map(({ length }) => length)
+    t.is(counts.length, 24)
+    t.true(Math.min(...counts) > 50 && Math.max(...counts) < 150, `${counts}`)
+
+    blocked.delete('blocked-1')
+    const firstFour = balancer.discover({ tags: api }).slice(0, 4)
+    t.true(firstFour.some(({ name }) => name === 'blocked-1'))
+  },
+)

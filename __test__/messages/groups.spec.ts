@@ -159,3 +159,46 @@ test.serial('a member that rejected a request gets requests again while its peer
   await long
   await t.notThrowsAsync(first())
 })
+
+test('discover follows tags, a shutdown and a leave, and still lists a last member that drains', async (t) => {
+  const api = { tags: { role: 'api' } }
+  await using tc = await createSteadyCluster(2, (index) => (index === 0 ? {} : api))
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const names = (): string[] => a.discover(api).map(({ name }) => name)
+  t.deepEqual(names(), ['m1'])
+  t.deepEqual(a.discover({ tags: { role: 'api', zone: 'x' } }), [])
+  t.is(a.discover({ tags: {} }).length, 2)
+
+  const drained = gate()
+  const stopped = b.shutdown({
+    delayMs: 0,
+    ...PATIENT,
+    server: { close: (done) => drained.opened.then(() => done()) },
+  })
+  await until(() => a.member('m1')?.tags['hearsay.draining'] !== undefined)
+  t.deepEqual(names(), ['m1'])
+  void a.updateTags(api.tags)
+  for (let call = 0; call < 20; call++) t.deepEqual(names(), ['m0', 'm1'])
+
+  const seenByListener = new Promise((resolve) => a.once('memberLeft', () => resolve(names())))
+  drained.open()
+  t.deepEqual(await seenByListener, ['m0'])
+  await stopped
+  t.throws(() => b.discover(api), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('discover rejects a wrong selector, and no caller can change what the next one gets', async (t) => {
+  await using tc = await createSteadyCluster(1, { tags: { role: 'api' } })
+  const [a] = tc.clusters as [Cluster]
+  for (const selector of [
+    undefined,
+    'api',
+    { role: 'api' },
+    { tags: { role: undefined } },
+    { tags: { port: 80 } },
+  ])
+    t.throws(() => a.discover(selector as never), { code: 'ERR_HEARSAY_OPTION' })
+  const found = a.discover({ tags: {} }).pop()
+  t.throws(() => Object.assign(found?.tags ?? {}, { role: 'db' }), { instanceOf: TypeError })
+  t.deepEqual(a.discover({ tags: { role: 'api' } }), [a.self])
+})

@@ -10,8 +10,9 @@ import type { Responsiveness } from '../common/responsiveness.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { after, performance } from '../common/timers.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
+import { orderByHealth } from './discover.js'
 
-/** Selects any one live member for a load-balanced request. */
+/** Selects live members by their tags, for `discover` or a load-balanced request. */
 export interface AnyMember {
   /** The tags that the member must have. `{}` matches every member. */
   tags: Readonly<Record<string, string | undefined>>
@@ -271,15 +272,7 @@ export class LoadBalancer {
   discover(selector: AnyMember): Member[] {
     const { tags = {} } = checkSelector(selector, 'discover')
     this.#readMembers(performance.now())
-    const blocked = this.#host.view.reports()
-    // A draining member answers or refuses at once. The other two kinds make the caller wait.
-    const rankOf = ({ name, liveness, tags }: Member): number =>
-      liveness === 'suspect' ? 3 : blocked.has(name) ? 2 : DRAINING_TAG in tags ? 1 : 0
-    return this.#members
-      .filter((member) => hasTags(member, tags))
-      .map((member) => ({ member, order: rankOf(member) + this.#host.random() }))
-      .sort((a, b) => a.order - b.order)
-      .map(({ member }) => member)
+    return orderByHealth(this.#members, tags, this.#host.view.reports(), this.#host.random)
   }
 
   #readMembers(now: number): void {
@@ -287,7 +280,7 @@ export class LoadBalancer {
     this.#membersReadAt = now
     this.#membersVersion++
     // This fails only if the member has stopped, in which case `end` is called next.
-    this.#members = attempt(() => this.#host.members()) ?? this.#members
+    this.#members = attempt(() => this.#host.members().map(freeze)) ?? this.#members
   }
 
   /** The live members that match the group's tags. The list is rebuilt if the membership may have changed. */
@@ -448,6 +441,12 @@ export class LoadBalancer {
     }
     this.#groups.clear()
   }
+}
+
+/** `discover` returns the cached members, so one caller's change would reach all others. */
+function freeze(member: Member): Member {
+  Object.freeze(member.tags)
+  return Object.freeze(member)
 }
 
 /** Binary search: the index at which the waiter with this sequence number is, or belongs. */

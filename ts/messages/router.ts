@@ -232,7 +232,7 @@ export class MessageRouter {
     return this.#balancer.discover(selector)
   }
 
-  /** Makes the next load-balanced request read the member list again. */
+  /** Makes `discover` and the next load-balanced request read the member list again. */
   refreshMembers(): void {
     this.#balancer.invalidateMembers()
   }
