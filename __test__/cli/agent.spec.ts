@@ -8,7 +8,7 @@ import { scratch } from '../support/backups.js'
 import { hearsay, start, WITH_TOKEN } from '../support/cli.js'
 import { unix } from '../support/signals.js'
 import { staggerTests } from '../support/stagger.js'
-import { startSteadyMember } from '../support/steady.js'
+import { PATIENT, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 staggerTests()
@@ -145,7 +145,7 @@ test('an agent takes any option from --config and --set, and its other flags ove
   const [, url = '', seed = ''] = /^(\S+) .* at (\S+)/.exec(await agent.printed(/ready/)) ?? []
   await using other = await startSteadyMember({ seeds: [seed] })
   await other.waitFor({ members: 2 })
-  t.deepEqual({ ...other.member('file')?.tags }, { a: 'file', b: '2', c: 'flag' })
+  t.deepEqual({ ...other.member('file')?.tags }, { a: 'file', b: '2', c: 'flag', 'hearsay.command': 'agent' })
   const tooLong = await hearsay(['kv', 'set', 'k', 'x'.repeat(1_001)], { HEARSAY_HTTP: url })
   t.regex(tooLong.stderr, /at most 1000 bytes/)
   await hearsay(['kv', 'set', 'k', '1'], { HEARSAY_HTTP: url })
@@ -185,7 +185,7 @@ test('an agent merges several --config files, and rejects a wrong value that a f
   const [, seed = ''] = /^\S+ .* at (\S+)/.exec(await agent.printed(/ready/)) ?? []
   await using other = await Cluster.start({ seeds: [seed], keys })
   await other.waitFor({ members: 2 })
-  t.deepEqual({ ...other.member('second')?.tags }, { a: '1', b: '2' })
+  t.deepEqual({ ...other.member('second')?.tags }, { a: '1', b: '2', 'hearsay.command': 'agent' })
 
   for (const [args, message] of [
     [config({ tags: ['role=api'] }), /tags must be/],
@@ -235,4 +235,29 @@ test('an agent whose HTTP port is taken says how to choose another', async (t) =
   const { code, stderr } = await hearsay(['agent', '--bind', '127.0.0.1:0', '--http', host])
   t.is(code, 1)
   t.regex(stderr, /EADDRINUSE.*; choose another port with --http/)
+})
+
+test("an agent shows the application's ring, and is on it only while no application is a member", async (t) => {
+  const agent = start(['agent', '--name', 'agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0'])
+  t.teardown(() => void agent.process.kill())
+  const [, url = '', seed = ''] = /^(\S+) .* at (\S+)/.exec(await agent.printed(/ready/)) ?? []
+  const ringOfCommand = async () =>
+    JSON.parse((await hearsay(['ring', '--json'], { HEARSAY_HTTP: url })).stdout)
+  t.deepEqual((await ringOfCommand()).shares, [{ name: 'agent', share: 1 }])
+
+  await using application = await startSteadyMember({ name: 'application', seeds: [seed] })
+  await application.ready(PATIENT)
+  const { version } = application.ring()
+  t.deepEqual(await ringOfCommand(), { shares: [{ name: 'application', share: 1 }], members: 1, version })
+
+  // The live page draws the ring of this event.
+  const { body } = await fetch(`${url}/v1/events?samples`)
+  let received = ''
+  let ring: string | undefined
+  for await (const text of body?.pipeThrough(new TextDecoderStream()) ?? []) {
+    received += text
+    ring = /^event: ring\ndata: (.*)\n/m.exec(received)?.[1]
+    if (ring !== undefined) break
+  }
+  t.deepEqual(JSON.parse(ring ?? 'null'), { version, shares: [['application', 1]] })
 })

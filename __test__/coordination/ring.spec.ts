@@ -7,8 +7,9 @@ import { RingLookup } from '../../ts/coordination/ring/table.js'
 import { type Cluster, type ClusterRing, HashRing, type Member, type RingChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { gate } from '../support/gate.js'
 import { staggerTests } from '../support/stagger.js'
-import { PATIENT } from '../support/steady.js'
+import { createSteadyCluster, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
 
 const fast = {
@@ -359,6 +360,62 @@ test("a refresh does not hide a peer's restart, and a member's own new ID is not
   rings.refresh()
   rings.follow([{ type: 'lagged' } as NativeEvent], [])
   t.deepEqual(changes, ['+ -peer', '+peer -'])
+})
+
+/** The names on each kind of ring, in a cluster whose members have these tags. */
+function ringsOf(tagsByName: Record<string, Record<string, string>>) {
+  const members = Object.entries(tagsByName).map(([name, tags]) => ({ name, id: name, tags }) as Member)
+  const rings = new Rings({ self: members[0] as Member, members: () => members }, (error) => {
+    throw error
+  })
+  const namesOn = (ring: ClusterRing) => `${ring.shares().map(([name]) => name)}`
+  return {
+    plain: namesOn(rings.open()),
+    emptyFilter: namesOn(rings.open({ filter: { tags: {} } })),
+    filtered: namesOn(rings.open({ filter: { tags: { role: 'db' } } })),
+    internal: namesOn(rings.openUnfiltered()),
+  }
+}
+
+test('only a filtered ring drops a draining member, and not if all of its members drain', (t) => {
+  const [db, draining] = [{ role: 'db' }, { role: 'db', 'hearsay.draining': 'true' }]
+  t.deepEqual(ringsOf({ a: db, b: draining }), {
+    plain: 'a,b',
+    emptyFilter: 'a,b',
+    filtered: 'a',
+    internal: 'a,b',
+  })
+  t.is(ringsOf({ a: draining, b: draining, c: { role: 'api' } }).filtered, 'a,b')
+})
+
+test('a plain ring omits the members of the command, and the ring of claims and limits keeps them', (t) => {
+  const [agent, lock] = [{ role: 'db', 'hearsay.command': 'agent' }, { 'hearsay.command': 'lock' }]
+  t.deepEqual(ringsOf({ app: {}, agent, lock }), {
+    plain: 'app',
+    emptyFilter: 'app',
+    filtered: 'agent',
+    internal: 'agent,app,lock',
+  })
+  t.is(ringsOf({ agent, lock }).plain, 'agent')
+})
+
+test('shutdown() takes a member off the filtered rings of all members before it leaves', async (t) => {
+  const filter = { tags: { role: 'db' } }
+  await using tc = await createSteadyCluster(2, filter)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  using ring = a.ring({ filter })
+  const own = b.ring({ filter })
+  const changed = once(ring, 'change')
+  const drained = gate()
+  const stopped = b.shutdown({
+    delayMs: 0,
+    ...PATIENT,
+    server: { close: (done) => drained.opened.then(() => done()) },
+  })
+  t.like((await changed)[0], { added: [], removed: ['m1'], version: own.version })
+  t.is(a.size, 2)
+  drained.open()
+  await stopped
 })
 
 test("updateTags() changes the member's own ring immediately, and the event follows", async (t) => {

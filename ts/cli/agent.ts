@@ -91,13 +91,13 @@ function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): Cluster
   const [storage, seeds] = [args.text('storage'), args.texts('join')]
   const size = (name: string, min: number): number | undefined =>
     args.text(name) === undefined ? undefined : args.whole(name, min, min, 65_535)
-  return mergeOptions(readConfig(args), {
+  const given = mergeOptions(readConfig(args), {
     name: args.text('name'),
     cluster: args.text('cluster'),
     bind: args.text('bind'),
     advertise: args.text('advertise'),
     seeds: seeds.length === 0 ? undefined : seeds,
-    tags: { ...Object.fromEntries(args.pairs('tag')), [COMMAND_TAG]: 'agent' },
+    tags: Object.fromEntries(args.pairs('tag')),
     keys,
     profile: args.text('profile') as ClusterOptions['profile'],
     locks: args.flag('manual-bootstrap') ? { bootstrap: 'manual' } : undefined,
@@ -106,6 +106,7 @@ function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): Cluster
     storage: storage === undefined ? undefined : { path: storage },
     limits: limitsFromArgs(args),
   })
+  return mergeOptions({ tags: { [COMMAND_TAG]: 'agent' } }, given)
 }
 
 const hasKeys = ({ keys }: ClusterOptions): boolean =>

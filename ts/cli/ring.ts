@@ -78,7 +78,7 @@ export const ringCommand: Command = {
   usage: '[KEY] [--owners N] [--roster NAME]',
   summary: "shows each member's share of the hash ring, or the owners of a key, primary owner first",
   details: [
-    'The result matches cluster.ring() with the same options.',
+    'The result matches cluster.ring() with the same options. Without --tag, agents are on the ring only if no application is a member.',
     'A share counts only the keys whose primary owner is the member, also with --owners.',
     'With --roster, it shows the members of cluster.roster(NAME), or the owners of a key in that roster. For its shares, see hearsay rosters.',
   ].join('\n'),

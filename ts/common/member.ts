@@ -41,7 +41,7 @@ export interface MemberFilter {
   tags?: Readonly<Record<string, string | undefined>> | undefined
 }
 
-/** The tag that `shutdown` adds. Load-balanced requests avoid members that have it. */
+/** The tag that `shutdown` adds. `discover`, filtered rings and load-balanced requests avoid its member. */
 export const DRAINING_TAG = 'hearsay.draining'
 
 /** The tag of the members that `hearsay agent` and `hearsay lock` start. They run no application. */
@@ -111,14 +111,6 @@ export function hasTags(
   wanted: Readonly<Record<string, string | undefined>> = {},
 ): boolean {
   return Object.entries(wanted).every(([tag, value]) => Object.hasOwn(tags, tag) && tags[tag] === value)
-}
-
-/** The members that have these tags. Those that are shutting down are left out, unless all of them are. */
-export function selectByTags(members: readonly Member[], tags: MemberFilter['tags'] = {}): Member[] {
-  if (Object.keys(tags).length === 0) return [...members]
-  const matching = members.filter((member) => hasTags(member, tags))
-  const staying = matching.filter((member) => !(DRAINING_TAG in member.tags))
-  return staying.length > 0 ? staying : matching
 }
 
 /** @internal Whether no other member is live. Unlike `size === 1`, this is also correct during a leave. */

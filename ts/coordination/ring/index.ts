@@ -16,11 +16,12 @@ import {
 import { bindListeners } from '../../common/context.js'
 import { Emitter } from '../../common/emitter.js'
 import { attempt, callAddon, fromNative } from '../../common/errors.js'
-import { COMMAND_TAG, filterTags, type Member, selectByTags } from '../../common/member.js'
+import { filterTags, type Member } from '../../common/member.js'
 import { TAGS_IN_FILTER_HINT } from '../../members/filter.js'
 import { binding, type NativeRing, type RingEntry } from '../../native.js'
 import { assignKeys, readKeys } from './assign.js'
 import type { HashRingOptions, RingChange, RingMember, RingOptions } from './options.js'
+import { type SelectMembers, selectForApplication } from './select.js'
 import { RingLookup } from './table.js'
 
 /** `owners` looks up at most this many nodes in TypeScript. For more, a call into the addon is faster. */
@@ -224,7 +225,7 @@ export class ClusterRing extends Emitter<ClusterRingEvents> {
   readonly #ring: Ring
   readonly #onClose: (ring: ClusterRing) => void
   readonly #options: RingOptions
-  readonly #hasCommands: boolean
+  readonly #select: SelectMembers
   #entries = new Map<string, RingEntry & { id: string }>()
   /** The entries at the last `change` event. */
   #reported = this.#entries
@@ -233,13 +234,13 @@ export class ClusterRing extends Emitter<ClusterRingEvents> {
   constructor(
     members: readonly Member[],
     closed: (ring: ClusterRing) => void,
-    options?: RingOptions,
-    isInternal = false,
+    options: RingOptions | undefined,
+    select: SelectMembers,
   ) {
     super()
     this.#onClose = closed
     this.#options = clusterRingOptions(options ?? {}, 'ring')
-    this.#hasCommands = isInternal || Object.keys(this.#options.filter?.tags ?? {}).length > 0
+    this.#select = select
     this.#ring = new Ring(this.#options)
     this.update(members)
     this.#reported = this.#entries
@@ -307,8 +308,7 @@ export class ClusterRing extends Emitter<ClusterRingEvents> {
 
   /** @internal Rebuilds the ring for these members. */
   update(members: readonly Member[]): void {
-    const candidates = this.#hasCommands ? members : withoutCommands(members)
-    const selected = selectByTags(candidates, this.#options.filter?.tags)
+    const selected = this.#select(members, this.#options)
     const entries = selected.map((member) => ({ ...this.#ringEntryOf(member), id: member.id }))
     const wanted = new Map(entries.map((entry) => [entry.name, entry]))
     const removed = missingFrom(wanted, this.#entries)
@@ -349,12 +349,6 @@ export class ClusterRing extends Emitter<ClusterRingEvents> {
 }
 
 bindListeners(ClusterRing.prototype, ['change'])
-
-/** The members that run an application. In a cluster without any, the agents. */
-function withoutCommands(members: readonly Member[]): Member[] {
-  const applications = members.filter(({ tags }) => !(COMMAND_TAG in tags))
-  return applications.length > 0 ? applications : members.filter(({ tags }) => tags[COMMAND_TAG] === 'agent')
-}
 
 /** Reads a member's weight from a tag. An invalid weight counts as 1, because all members must build one ring. */
 function parseWeight(name: string, tags: Member['tags'], weightTag: string): number {
@@ -402,9 +396,18 @@ export class Rings {
     this.#onError = failed
   }
 
-  /** Creates a ring that follows the membership. An internal ring has all members, as in every release. */
-  open(options?: RingOptions, isInternal = false): ClusterRing {
-    const ring = new ClusterRing(this.#members(), (ended) => this.#rings.delete(ended), options, isInternal)
+  /** Creates a ring that follows the membership. */
+  open(options?: RingOptions): ClusterRing {
+    return this.#open(options, selectForApplication)
+  }
+
+  /** Creates a ring of all live members, for claims and rate limits. Every release must compute the same owners. */
+  openUnfiltered(): ClusterRing {
+    return this.#open(undefined, (members) => members)
+  }
+
+  #open(options: RingOptions | undefined, select: SelectMembers): ClusterRing {
+    const ring = new ClusterRing(this.#members(), (closed) => this.#rings.delete(closed), options, select)
     this.#rings.add(ring)
     return ring
   }

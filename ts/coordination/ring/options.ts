@@ -22,8 +22,11 @@ export interface RingMember {
 /** Options of `cluster.ring`. Members agree on owners only if they use the same options. */
 export interface RingOptions extends HashRingOptions {
   /**
-   * Includes only members that have all these tags. One that calls `shutdown` is removed at once, unless all are
-   * shutting down. Default: all live members but those of `hearsay agent` and `hearsay lock`, until they have left.
+   * Includes only members that have all these tags. A member is removed when it calls `shutdown`, unless all of
+   * them are shutting down.
+   *
+   * Default: every live member until it has left, except for those of `hearsay agent` and `hearsay lock`. In a
+   * cluster that has only such members, the ring has the agents.
    */
   filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
   /**
