@@ -285,6 +285,18 @@ test('events() and watch() end after timeoutMs', async (t) => {
   t.throws(() => a.state.watch('', { timeoutMs: -1 }), { code: 'ERR_HEARSAY_ARGUMENT' })
 })
 
+test('await using closes events(), watch(), watchLeader() and query()', async (t) => {
+  await using tc = await createTestCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  a.respond('ping', () => 'pong')
+  for (const iterator of [a.events(), a.state.watch(), a.watchLeader('task'), a.query('ping')]) {
+    {
+      await using _closed = iterator
+    }
+    t.deepEqual(await iterator.next(), { done: true, value: undefined })
+  }
+})
+
 test.serial('a slow events() consumer gets one lagged event with the number of dropped events', async (t) => {
   const emitter = new EventEmitter<ClusterEvents>()
   const announcer = new Announcer(emitter, new Log({}, { name: 'a', cluster: '' }))

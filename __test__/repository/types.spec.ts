@@ -1,7 +1,9 @@
+import { type EventEmitter, errorMonitor, once } from 'node:events'
 import test from 'ava'
 import type {
   Cluster,
   ClusterEvent,
+  ClusterEvents,
   HearsayError,
   Member,
   Namespace,
@@ -128,6 +130,33 @@ function typed(cluster: Cluster<Schema>, plain: Cluster): void {
   if (event.type === 'memberDied') sure<Same<typeof event.member, Member>>()
 }
 
+/** Never called. Only known event names compile, and iterators and rings are disposable. */
+async function exact(cluster: Cluster): Promise<void> {
+  const listener = (): void => {}
+  // @ts-expect-error no such event
+  cluster.on('memberDead', listener)
+  // @ts-expect-error no such event
+  cluster.once('memberDead', listener)
+  // @ts-expect-error no such event
+  cluster.off('memberDead', listener)
+  // @ts-expect-error no such event
+  cluster.prependListener('memberDead', listener)
+  // @ts-expect-error no such event
+  cluster.ring().on('changed', listener)
+  // @ts-expect-error no such event
+  cluster.roster('users').addListener('changed', listener)
+  cluster.on(errorMonitor, listener).on('newListener', listener).off('memberDied', listener)
+  await once(cluster, 'memberDied')
+  cluster satisfies EventEmitter<ClusterEvents>
+
+  cluster.ring() satisfies Disposable
+  cluster.events() satisfies AsyncDisposable
+  cluster.state.watch() satisfies AsyncDisposable
+  cluster.query('stats') satisfies AsyncDisposable
+  cluster.watchLeader('task') satisfies AsyncDisposable
+  cluster.namespace('x').watchLeader('task') satisfies AsyncDisposable
+}
+
 /** A generic name takes any value, unless the schema declares its section. */
 function generic<Name extends string, Query extends keyof Schema['queries']>(
   [name, query]: [Name, Query],
@@ -146,5 +175,5 @@ function generic<Name extends string, Query extends keyof Schema['queries']>(
 }
 
 test('types are checked by tsc', (t) => {
-  t.deepEqual([typeof typed, typeof generic], ['function', 'function'])
+  t.deepEqual([typeof typed, typeof exact, typeof generic], ['function', 'function', 'function'])
 })

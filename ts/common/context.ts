@@ -1,5 +1,6 @@
 import { AsyncResource } from 'node:async_hooks'
 import type { EventEmitter } from 'node:events'
+import { show } from './check.js'
 import { HearsayError } from './errors.js'
 import { outsideTrace } from './untraced.js'
 
@@ -39,7 +40,7 @@ export function bindListeners(prototype: EventEmitter, events: readonly string[]
       if (typeof name === 'string' && !allowed.has(name))
         throw new HearsayError(
           'ERR_HEARSAY_ARGUMENT',
-          `there is no event '${name}', only ${events.join(', ')}`,
+          `there is no event ${show(name)}; use one of: ${events.join(', ')}`,
         )
       // Pass an invalid listener through, so that Node.js throws its usual error.
       if (typeof listener !== 'function') return add.call(this, name, listener)

@@ -24,7 +24,7 @@ export interface QueryOptions extends WaitOptions {
 // This interface declares its methods itself, because `AsyncIterableIterator` has no type parameter for the
 // return value before TypeScript 5.6.
 /** The answers to a query, in order of arrival. */
-export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
+export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>>, AsyncDisposable {
   /**
    * Resolves with the next answer. The iterator is done when all members have answered or the query times
    * out.
