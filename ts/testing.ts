@@ -23,6 +23,8 @@ const MEMBERS_MAX = 1_000
 const CONCURRENT_STARTS_MAX = 16
 /** How long a new test cluster waits for the initial state transfers. A test may slow them on purpose. */
 const STATE_TIMEOUT_MS = 10_000
+/** The default timeout of `converged`. Members can take 8 s to notice a partition, and longer on a busy machine. */
+const CONVERGED_TIMEOUT_MS = 30_000
 /** How often a wait checks the members. */
 const POLL_INTERVAL_MS = 25
 
@@ -38,7 +40,7 @@ export interface Faults {
   heal(): void
 }
 
-/** What each member blocks until `heal`: all traffic, or that of some addresses. */
+/** The traffic that each member blocks until `heal`: all of it, or that of some addresses. */
 const blockedBy = new WeakMap<object, 'all' | ReadonlySet<string>>()
 
 function recordCut(cluster: object, addresses: readonly string[]): void {
@@ -46,7 +48,7 @@ function recordCut(cluster: object, addresses: readonly string[]): void {
   if (before !== 'all') blockedBy.set(cluster, new Set([...before, ...addresses]))
 }
 
-/** Divides members into the sides of the injected partitions. Members that a third one links are on one side. */
+/** Divides members into the sides of the injected partitions. Two members that a third can relay for are on one side. */
 function sidesOf<C extends Cluster>(members: readonly C[]): Set<C>[] {
   const addresses = new Map(members.map((member) => [member, member.self.address]))
   const blocks = (from: C, to: C): boolean => {
@@ -59,6 +61,7 @@ function sidesOf<C extends Cluster>(members: readonly C[]): Set<C>[] {
     const side = new Set([first])
     for (const member of side) {
       rest.delete(member)
+      // The outer loop also visits the members that this one adds.
       for (const other of rest) if (!blocks(member, other) && !blocks(other, member)) side.add(other)
     }
     sides.push(side)
@@ -286,14 +289,14 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
    * Waits until all running members see exactly each other as alive and with the same tags, and have equal
    * replicas. Their rings and load-balanced requests then use these members and tags.
    *
-   * During a partition, that applies to each side, so it waits until all members have noticed the partition.
+   * During a partition this applies to each side, so it waits until each side has declared the others dead.
    * The replicas include all additions to counters that were made before the call.
    *
-   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 10,000). The message names a member that
+   * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs` (default 30,000). The message names a member that
    * differs.
    */
   async converged(options?: { timeoutMs?: number; signal?: AbortSignal }): Promise<void> {
-    const { timeoutMs = 10_000, signal } = checkWait(options, 'converged')
+    const { timeoutMs = CONVERGED_TIMEOUT_MS, signal } = checkWait(options, 'converged')
     const until = performance.now() + timeoutMs
     const flushed = new Set<WriteBuffer>()
     for (;;) {

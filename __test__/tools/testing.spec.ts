@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
-import { createTestCluster, faults } from '../../ts/testing.js'
+import { createTestCluster, faults, type TestCluster } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
 import { createSteadyCluster, PATIENT } from '../support/steady.js'
 import { until } from '../support/until.js'
@@ -127,14 +127,42 @@ test('partition() splits the member lists, and heal() merges them and their keys
   t.deepEqual([...report.members].sort(), ['m2', 'm3'])
 })
 
-test('an isolated member rejoins after heal()', async (t) => {
-  await using tc = await createTestCluster(3, fast)
-  const alone = once(tc.clusters[0] as Cluster, 'memberDied')
-  tc.isolate(2)
-  await alone
-  tc.heal()
-  await tc.converged({ timeoutMs: 60_000 })
-  t.is(tc.clusters[2]?.size, 3)
+for (const [fault, inject, sizes] of [
+  ['isolate()', (tc) => tc.isolate(2), [2, 2, 1]],
+  ['a partition into three', (tc) => tc.partition([0], [1], [2]), [1, 1, 1]],
+  ['cuts that add up to a partition', (tc) => [1, 2].map((other) => tc.cut(0, other)), [1, 2, 2]],
+  [
+    'faults() on one side',
+    ({ running: [a, ...others] }) => faults(a as Cluster).cut(others.map(({ self }) => self.address)),
+    [1, 2, 2],
+  ],
+  ['a cut that a third member bridges', (tc) => tc.cut(0, 1), [3, 3, 3]],
+] satisfies [string, (tc: TestCluster) => unknown, number[]][]) {
+  test(`after ${fault}, converged() waits until each member lists its own side`, async (t) => {
+    await using tc = await createTestCluster(3, fast)
+    const sizesWhenConverged = () => tc.converged(PATIENT).then(() => tc.clusters.map(({ size }) => size))
+    inject(tc)
+    t.deepEqual(await sizesWhenConverged(), sizes)
+    tc.heal()
+    t.deepEqual(await sizesWhenConverged(), [3, 3, 3])
+  })
+}
+
+test('converged() names a member that has not noticed the partition', async (t) => {
+  await using tc = await createTestCluster(2, { failureDetector: { patienceMs: 60_000 } })
+  tc.isolate(1)
+  await t.throwsAsync(tc.converged({ timeoutMs: 100 }), {
+    code: 'ERR_HEARSAY_TIMEOUT',
+    message: 'not converged after 100 ms: m0 still sees m1',
+  })
+})
+
+test('a restart ends the isolation of a member, also for converged()', async (t) => {
+  await using tc = await createTestCluster(2, fast)
+  tc.isolate(1)
+  await tc.restart(1)
+  await tc.converged(PATIENT)
+  t.is(tc.clusters[0]?.size, 2)
 })
 
 test('a third member relays between two members that are cut apart', async (t) => {
