@@ -11,7 +11,12 @@ import type { TestCluster } from '../../ts/testing.js'
 import { hearsay, type Running, start, type Told, WITH_TOKEN } from '../support/cli.js'
 import { afterSignal, hasSignals } from '../support/signals.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, OUTLASTS_STALL_MS, startSteadyMember } from '../support/steady.js'
+import {
+  createSteadyCluster,
+  DEFAULT_DETECTION,
+  OUTLASTS_STALL_MS,
+  startSteadyMember,
+} from '../support/steady.js'
 import { until } from '../support/until.js'
 
 /** Concurrent tests count its members, so a test that adds or removes one starts its own cluster. */
@@ -145,7 +150,25 @@ test('members prints a table, supports filters and details, and escapes control 
   t.regex(rows[0] ?? '', /^api-0 +127\.0\.0\.1:\d+ +alive +\S+ +note=a\\u001b\[31mb role=api$/)
   t.is((await json('members', '--tag', 'role=a.*')).length, 2)
   t.is((await json('members', '--status', 'dead')).length, 0)
-  t.regex((await at('members', '--detailed')).stdout, /GENERATION/)
+  t.regex((await at('members', '--detailed')).stdout, /GENERATION +INCARNATION +VERSION/)
+})
+
+test('members --detailed shows the version of each live member, and none for a dead one', async (t) => {
+  await using tc = await createSteadyCluster(3, DEFAULT_DETECTION)
+  const { url } = await (tc.clusters[0] as Cluster).listen({ port: 0 })
+  await tc.kill(2)
+  await tc.converged()
+  const { version } = JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8'))
+  let shown: { name: string; version?: string }[] = []
+  // A member that is slow to report has no version in that listing.
+  await until(async () => {
+    shown = JSON.parse((await hearsay(['members', '--detailed', '--json'], { HEARSAY_HTTP: url })).stdout)
+    return shown.filter((member) => member.version !== undefined).length >= 2
+  })
+  t.deepEqual(
+    shown.map((member) => `${member.name} ${member.version}`),
+    [`m0 ${version}`, `m1 ${version}`, 'm2 undefined'],
+  )
 })
 
 test('info and health report the state of the member', async (t) => {

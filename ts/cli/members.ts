@@ -36,7 +36,7 @@ const MEMBER_LIST_OPTIONS = {
     value: 'KEY=REGEX',
     help: 'only members whose entire tag value matches; may be repeated',
   },
-  detailed: { help: 'show id, generation and incarnation' },
+  detailed: { help: 'show id, generation and incarnation; members also shows the version of hearsay' },
 } as const
 
 /** Returns a predicate for members that match `--tag`. */
