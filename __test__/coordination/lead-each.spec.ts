@@ -3,6 +3,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { divide } from '../../ts/coordination/lead-each/divide.js'
+import { nextDivision } from '../../ts/coordination/lead-each/planner.js'
+import { type Division, tenureId } from '../../ts/coordination/lead-each/records.js'
 import type { LeaderRuns } from '../../ts/coordination/leader-runs.js'
 import type { Locks } from '../../ts/coordination/lock.js'
 import { Cluster, type Held, type LeadingEach } from '../../ts/index.js'
@@ -259,6 +261,25 @@ test('jobs with one key spread over workers that join in turn', async (t) => {
   await tc.converged()
   t.true(count(first) >= 3)
   t.is(record.overlaps, 0)
+})
+
+test('a worker whose list comes late takes a single key as a new one would, but only once', (t) => {
+  // The seats are in the order of their ranks.
+  const [early, late, incumbent] = ['00000000', '10000000', 'f0000000']
+  let division: Division = {}
+  const ownerWith = (lists: Record<string, string[]>) => {
+    const workers = Object.entries(lists).map(([seat, keys]): Parameters<typeof nextDivision>[0][number] => [
+      seat,
+      { token: 1, accepts: new Set(keys) },
+    ])
+    division = nextDivision(workers, division)
+    return Object.keys(lists).filter((seat) => division[tenureId(seat, 1)] === 'k')
+  }
+  t.deepEqual(ownerWith({ [incumbent]: ['k'], [early]: [], [late]: [] }), [incumbent])
+  t.deepEqual(ownerWith({ [incumbent]: ['k'], [early]: ['k'], [late]: [] }), [early])
+  t.deepEqual(ownerWith({ [incumbent]: ['k'], [early]: ['k'], [late]: ['k'] }), [early])
+  t.deepEqual(ownerWith({ [incumbent]: ['k'], [early]: [], [late]: ['k'] }), [late])
+  t.deepEqual(ownerWith({ [incumbent]: ['k'], [early]: ['k'], [late]: ['k'] }), [late])
 })
 
 test('the keys of a job fail under one name, and log few lines', async (t) => {

@@ -159,7 +159,10 @@ export class Planner {
 }
 
 /** Divides the keys among these workers. A spare worker gets only keys that no other kind of worker lists. */
-function nextDivision(workers: readonly [seat: string, worker: Worker][], previous: Division): Division {
+export function nextDivision(
+  workers: readonly [seat: string, worker: Pick<Worker, 'token' | 'accepts' | 'isSpare'>][],
+  previous: Division,
+): Division {
   const regularLists = [...new Set(workers.flatMap(([, { isSpare, accepts }]) => (isSpare ? [] : [accepts])))]
   const isLeftOver = (key: string): boolean => !regularLists.some((list) => list.has(key))
   const candidates = workers.map(([seat, { token, accepts, isSpare }]) => {
@@ -173,7 +176,7 @@ function nextDivision(workers: readonly [seat: string, worker: Worker][], previo
     }
   })
   const shares = divide(candidates)
-  // A worker stays out of the division, and so stays new, until it has listed a key.
+  // Only a new worker takes a job's single key, so a worker stays out of the division until it has listed a key.
   return Object.fromEntries(
     candidates.flatMap(({ id, accepts, isNew }, index) =>
       isNew && accepts.size === 0 ? [] : [[id, pack(shares[index] ?? [])]],
