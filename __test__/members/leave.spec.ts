@@ -159,6 +159,25 @@ test('a responder that writes after its member has announced the leave waits for
   await finish()
 })
 
+test('the write of an integration waits for the alive peers, without reading the member list', async (t) => {
+  await using tc = await createTestCluster(3, { failureDetector: { patienceMs: 60_000 } })
+  const [a] = tc.clusters as [Cluster]
+  a.members = () => t.fail('the member list was read')
+  const awaitedPeers = async (): Promise<number> => {
+    let count = 0
+    const spread = async (_key: string, { others }: { others: number }) => {
+      count = others
+    }
+    await spreadToAll(a, { spread } as never, 'k')
+    return count
+  }
+  // A stall can cause a short suspicion.
+  await until(async () => (await awaitedPeers()) === 2)
+  tc.isolate(2)
+  await until(async () => (await awaitedPeers()) === 1)
+  t.is(a.size, 3, 'the suspect is still live')
+})
+
 test('a leaving member does not wait for a member that has left after it', async (t) => {
   await using tc = await createSteadyCluster(3)
   const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]

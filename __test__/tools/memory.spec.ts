@@ -62,3 +62,24 @@ test('a tree keeps its content while others are collected and their IDs are reus
   )
   t.is(stdout, '0 100\n', stderr)
 })
+
+test('a detector keeps its heartbeats while others with batched heartbeats are collected', async (t) => {
+  const { stdout, stderr } = await child(
+    `
+    import { setImmediate as nextTurn } from 'node:timers/promises'
+    import { PhiAccrualDetector } from './dist/index.js'
+    const kept = []
+    for (let round = 0; round < 10; round++) {
+      for (let i = 0; i < 50; i++) {
+        const detector = new PhiAccrualDetector()
+        for (const beat of [0, 1, 2]) detector.heartbeat(beat * (1_000 + i))
+        if (i % 10 === 0) kept.push([detector, 1_000 + i])
+      }
+      gc()
+      await nextTurn()
+    }
+    console.log(kept.filter(([{ samples, mean }, interval]) => samples === 2 && mean === interval).length)`,
+    { fromDist: true, nodeArguments: ['--expose-gc'] },
+  )
+  t.is(stdout, '50\n', stderr)
+})

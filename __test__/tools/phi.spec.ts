@@ -77,6 +77,26 @@ test('phiAll() returns the phi of each detector, in order', (t) => {
   t.is(PhiAccrualDetector.phiAll([], 0).length, 0)
 })
 
+test('heartbeats that are batched across detectors give the same phi as those that are read one by one', (t) => {
+  const create = () => Array.from({ length: 7 }, (_, i) => new PhiAccrualDetector({ windowSize: 20 + i }))
+  const [batched, single] = [create(), create()]
+  const timeOf = (beat: number, i: number): number => beat * 1_000 + ((beat * 37 * (i + 1)) % 400)
+  for (let beat = 0; beat < 100; beat++)
+    for (const [i, detector] of single.entries()) {
+      detector.heartbeat(timeOf(beat, i))
+      detector.phi(timeOf(beat, i))
+    }
+  for (let beat = 0; beat < 100; beat++)
+    for (const [i, detector] of batched.entries()) {
+      detector.heartbeat(timeOf(beat, i))
+      // A rejected time must not cost the other detectors their batch.
+      if (beat === 90) t.throws(() => detector.heartbeat(0), { code: 'ERR_HEARSAY_TIME' })
+    }
+  const expected = single.map((detector) => detector.phi(100_500))
+  t.is(new Set(expected).size, 7)
+  t.deepEqual([...PhiAccrualDetector.phiAll(batched, 100_500)], expected)
+})
+
 test('phiAll() rejects invalid timestamps, detectors and output arrays', (t) => {
   const detector = new PhiAccrualDetector()
   detector.heartbeat(1_000)

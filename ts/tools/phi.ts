@@ -113,7 +113,7 @@ export class PhiAccrualDetector {
   }
 
   /**
-   * Returns the phi of many detectors. The results go into `into`, or into a new array.
+   * Returns the phi of many detectors, faster than one call for each. The results go into `into`, or into a new array.
    *
    * @throws `ERR_HEARSAY_TIME` as for {@link phi}, or `ERR_HEARSAY_ARGUMENT` if `into` is shorter than
    * `detectors`.
