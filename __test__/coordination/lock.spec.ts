@@ -205,6 +205,35 @@ test('a call whose member lacks the writes of an earlier holder asks again, unti
   await t.throwsAsync(hasty, { code: 'ERR_HEARSAY_TIMEOUT', message: /writes of an earlier holder/ })
 })
 
+test('a call that has waited for the writes of an earlier holder names that writer in its error', async (t) => {
+  let last = 0
+  const native = { lock: () => ++last, unlock: () => {} }
+  const locks = new Locks({
+    native: () => native,
+    isSynced: () => true,
+    name: () => 'a',
+  } as unknown as LockHost)
+  const refuse = (code: string, message: string, holder = ''): void =>
+    locks.deliver({ type: 'lockRefused', request: last, code, message, holder })
+  const hasty = locks.lock('', 'key', { timeoutMs: 1 })
+  await sleep(5)
+  refuse('MISSING_WRITES', 'web-7')
+  await t.throwsAsync(hasty, {
+    code: 'ERR_HEARSAY_TIMEOUT',
+    message: /earlier holder, web-7, have not reached/,
+  })
+  const queued = locks.lock('', 'key', { timeoutMs })
+  refuse('MISSING_WRITES', 'web-7')
+  await until(() => last === 3)
+  refuse('ERR_HEARSAY_TIMEOUT', 'web-2 holds it', 'web-2')
+  await t.throwsAsync(queued, {
+    message: /web-2 holds it; this call has also waited for the writes of web-7$/,
+  })
+  const unaffected = locks.lock('', 'key', { timeoutMs })
+  refuse('ERR_HEARSAY_TIMEOUT', 'web-2 holds it', 'web-2')
+  await t.throwsAsync(unaffected, { message: /web-2 holds it$/ })
+})
+
 test('a call names limits.valueBytesMax if an earlier holder wrote a larger value', async (t) => {
   await using members = await createSteadyCluster(2, (index) =>
     index === 1 ? { limits: { valueBytesMax: 1_024 } } : {},
