@@ -1,9 +1,25 @@
+import dns, { type LookupAllOptions } from 'node:dns'
 import { EventEmitter, once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { createServer, get, type ServerResponse } from 'node:http'
+import {
+  Agent,
+  createServer,
+  get,
+  type Server as HttpServer,
+  type IncomingMessage,
+  type ServerResponse,
+} from 'node:http'
 import http2 from 'node:http2'
 import { createServer as createSecureServer, get as getSecurely } from 'node:https'
-import { type AddressInfo, createServer as createTcpServer, type Server as TcpServer } from 'node:net'
+import {
+  type AddressInfo,
+  connect as connectTcp,
+  createServer as createTcpServer,
+  isIP,
+  type LookupFunction,
+  type Server as TcpServer,
+} from 'node:net'
+import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import fastify from 'fastify'
@@ -11,7 +27,7 @@ import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { WebSocket, WebSocketServer } from 'ws'
 import { Cluster } from '../../ts/index.js'
-import { defaultDelayMs } from '../../ts/operation/shutdown.js'
+import { type ClosableServer, defaultDelayMs } from '../../ts/operation/shutdown.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
 import { staggerTests } from '../support/stagger.js'
@@ -106,6 +122,84 @@ test('shutdown() closes connections that outlast timeoutMs', async (t) => {
   await cluster.shutdown({ server: [server], delayMs: 0, timeoutMs: 50 })
   await t.throwsAsync(response.text())
   t.throws(() => cluster.state.get('k'))
+})
+
+/** More than the kernel buffers for a client that does not read. */
+const DOWNLOAD = Buffer.alloc(16 << 20)
+
+/** Requests `/download` on a keep-alive connection, and does not read the response. */
+async function beginDownload(port: number, host = '127.0.0.1'): Promise<IncomingMessage> {
+  const agent = new Agent({ keepAlive: true })
+  return (await once(get({ host, port, path: '/download', agent }), 'response'))[0]
+}
+
+async function listenWithDownload(): Promise<HttpServer> {
+  const server = createServer({ keepAliveTimeout: 600_000 }, ({ url }, response) =>
+    response.end(url === '/download' ? DOWNLOAD : 'ok'),
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return server
+}
+
+/** Each returns the option `server`, and the server that has the download. */
+const downloadServers: Record<string, () => Promise<[ClosableServer, TcpServer]>> = {
+  async 'a server of node:http'() {
+    const server = await listenWithDownload()
+    return [server, server]
+  },
+  async "Socket.IO's io"() {
+    const server = await listenWithDownload()
+    return [new Server(server), server]
+  },
+  async "Fastify's app"() {
+    const app = fastify().get('/*', async ({ url }) => (url === '/download' ? DOWNLOAD : 'ok'))
+    await app.listen({ port: 0, host: '127.0.0.1' })
+    return [app, app.server]
+  },
+}
+
+for (const [kind, listen] of Object.entries(downloadServers)) {
+  test(`shutdown() of ${kind} sends the rest of a response, and closes idle connections meanwhile`, async (t) => {
+    const cluster = await Cluster.start()
+    const [server, listening] = await listen()
+    const { port } = listening.address() as AddressInfo
+    const idle = connectTcp(port, '127.0.0.1')
+    idle.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n')
+    await once(idle, 'data')
+    const download = await beginDownload(port)
+    const ended = cluster.shutdown({ server, delayMs: 0, timeoutMs: 600_000 })
+    await once(idle, 'close')
+    t.is((await buffer(download)).length, DOWNLOAD.length)
+    await ended
+  })
+}
+
+test.serial('shutdown() sends the rest of a response on the second address of Fastify on localhost', async (t) => {
+  // Whatever the hosts file says. Loopback has a second IPv4 address only on Linux.
+  const second = process.platform === 'linux' ? '127.0.0.2' : '::1'
+  const { lookup } = dns
+  t.teardown(() => Object.assign(dns, { lookup }))
+  const all = ['127.0.0.1', second].map((address) => ({ address, family: isIP(address) }))
+  Object.assign(dns, {
+    lookup: (host: string, options: LookupAllOptions, done: Parameters<LookupFunction>[2]) =>
+      host === 'localhost' ? done(null, all) : lookup(host, options, done),
+  })
+  const cluster = await Cluster.start()
+  const app = fastify().get('/download', async () => DOWNLOAD)
+  await app.listen({ port: 0 })
+  const download = await beginDownload((app.server.address() as AddressInfo).port, second)
+  const ended = cluster.shutdown({ server: app, delayMs: 0, timeoutMs: 600_000 })
+  await once(app.server, 'close')
+  t.is((await buffer(download)).length, DOWNLOAD.length)
+  await ended
+})
+
+test('shutdown() cuts a response that its client has not read by timeoutMs', async (t) => {
+  const cluster = await Cluster.start()
+  const server = await listenWithDownload()
+  const download = await beginDownload((server.address() as AddressInfo).port)
+  await cluster.shutdown({ server, delayMs: 0, timeoutMs: 50 })
+  await t.throwsAsync(buffer(download), { code: 'ECONNRESET' })
 })
 
 test('shutdown() gives the rest of timeoutMs to a job under a lock, then to a running responder', async (t) => {

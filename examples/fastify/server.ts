@@ -14,7 +14,7 @@ await app.listen({ host: '127.0.0.1', port: Number(PORT) })
 
 void stopRequested.then(async () => {
   const delayMs = SHUTDOWN_DELAY_MS === undefined ? undefined : Number(SHUTDOWN_DELAY_MS)
-  await cluster.shutdown({ server: [app, app.server], delayMs })
+  await cluster.shutdown({ server: app, delayMs })
   process.exit(0)
 })
 ready('http', app.server, cluster)

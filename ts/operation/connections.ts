@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { type Server, Socket } from 'node:net'
+import { Server, Socket } from 'node:net'
 import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
 import { nextTurn } from '../common/timers.js'
@@ -9,6 +9,22 @@ interface ServerSocket extends Socket {
   parser?: unknown
   /** The response in progress. */
   _httpMessage?: unknown
+}
+
+/** Reads a property whose key is another module's private symbol. */
+function symbolProperty<T>(owner: object, description: string): T | undefined {
+  const key = Object.getOwnPropertySymbols(owner).find((symbol) => symbol.description === description)
+  return key && Reflect.get(owner, key)
+}
+
+/**
+ * The servers inside a framework's object, such as Fastify's `app` or Socket.IO's `io`, whose own `close` would cut
+ * responses. On `localhost`, Fastify has a server for each address.
+ */
+export function innerServersOf(framework: object): Server[] {
+  const { server, httpServer } = framework as Record<string, unknown>
+  const bindings = symbolProperty<unknown[]>(framework, 'fastify.serverBindings') ?? []
+  return [server, httpServer, ...bindings].filter((inner) => inner instanceof Server)
 }
 
 const handedSockets = perProcess('handed TLS sockets', () => new WeakMap<Server, Set<Socket>>())
@@ -46,10 +62,8 @@ interface HttpConnections {
   idle?(): { socket?: ServerSocket }[]
 }
 
-function httpConnectionsOf(server: object): HttpConnections | undefined {
-  const name = Object.getOwnPropertySymbols(server).find((at) => at.description === 'http.server.connections')
-  return name && Reflect.get(server, name)
-}
+const httpConnectionsOf = (server: object): HttpConnections | undefined =>
+  symbolProperty(server, 'http.server.connections')
 
 /**
  * Whether all of a server's HTTP/1 connections have closed. Upgraded connections, such as WebSockets, do

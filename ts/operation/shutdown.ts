@@ -15,6 +15,7 @@ import { isManagedWorker } from '../options/workers.js'
 import {
   destroyConnections,
   hasNoHttpConnections,
+  innerServersOf,
   isServingRequest,
   socketsOf,
   spareUnsentResponses,
@@ -26,8 +27,9 @@ import type { OperatedCluster } from './operated.js'
 /**
  * A server that `cluster.shutdown` can close: anything whose `close` takes a callback or returns a promise.
  *
- * Examples are a server of `node:http` or `node:http2`, `app` and `app.server` of Fastify,
- * `app.getHttpServer()` of NestJS, Socket.IO's `io` and a `WebSocketServer` of `ws`.
+ * Examples are a server of `node:http` or `node:http2`, Fastify's `app`, `app.getHttpServer()` of NestJS,
+ * Socket.IO's `io` and a `WebSocketServer` of `ws`. An HTTP server in its property `server` or `httpServer` is
+ * drained with it.
  */
 export interface ClosableServer
   extends Partial<Pick<HttpServer, 'closeIdleConnections' | 'closeAllConnections'>> {
@@ -270,16 +272,19 @@ export function shutDown(
   closeApplication?: () => Promise<void>,
 ): Promise<void> {
   const {
-    server = [],
+    server: listed = [],
     delayMs = defaultDelayMs(cluster),
     timeoutMs: chosenMs,
   } = checkShutdownOptions(options, '')
   const timeoutMs = chosenMs ?? 10_000
+  const server: ClosableServer[] = [...new Set([...listed, ...listed.flatMap(innerServersOf)])]
   const internals = internalsOf(cluster)
   const end = async (): Promise<void> => {
     announceDraining(cluster)
-    for (const closable of server) disableKeepAlive(closable)
-    for (const closable of server) spareUnsentResponses(closable)
+    for (const closable of server) {
+      disableKeepAlive(closable)
+      spareUnsentResponses(closable)
+    }
     await sleep(delayMs)
     const startedAt = performance.now()
     const deadline = startedAt + timeoutMs
