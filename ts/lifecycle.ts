@@ -17,7 +17,7 @@ import type { Published } from './members/announcer.js'
 import { awaitArrivingState } from './members/arriving-state.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
-import { logEvent, warnOfUnsavedWrites } from './members/log-records.js'
+import { logEvent, warnOfUnreleasedLocks, warnOfUnsavedWrites } from './members/log-records.js'
 import { isLocalAddress, loopbackRejection } from './members/loopback.js'
 import { PortSharing } from './members/port-sharing.js'
 import { TurnLimit } from './messages/pacing.js'
@@ -198,7 +198,7 @@ export class Lifecycle implements ComponentHost {
     const phaseMs = chosenMs ?? roundTripsOf(this.#cluster).timeoutMs(LEAVE_TIMEOUT_MS, { trips: BULK_TRIPS })
     const { claiming, joining, locks, waiters } = this.components
     const hasWork =
-      this.#preparingLeave !== undefined || dataHandoversOf(this.#cluster).length > 0 || locks.haveWork
+      this.#preparingLeave !== undefined || dataHandoversOf(this.#cluster).length > 0 || locks.areHeld
     if (this.#phase === 'running' && (hasWork || shouldPostponeLeave(this, this.#voterDeadline(phaseMs)))) {
       this.#preparingLeave ??= this.#prepareLeave(phaseMs)
       await this.#preparingLeave
@@ -232,14 +232,26 @@ export class Lifecycle implements ComponentHost {
     return Math.min(performance.now() + phaseMs + this.#unusedShutdownMs, dockerDeadline)
   }
 
+  /**
+   * How long a lock without a function may delay the leave. Its holder may never release it, which must not get the
+   * process killed before it has left.
+   */
+  #handleTimeoutMs(phaseMs: number): number {
+    const { dockerDeadline } = internalsOf(this.#cluster)
+    if (dockerDeadline === undefined) return Math.max(phaseMs, this.#unusedShutdownMs)
+    return Math.max(0, dockerDeadline - performance.now())
+  }
+
+  readonly #revokeHandles = (): void => {
+    const { locks, log } = this.components
+    warnOfUnreleasedLocks(log, locks.revokeHandles())
+  }
+
   /** Waits for the holders of locks and for another voter, and transfers caches and rate limits. */
   async #prepareLeave(phaseMs: number): Promise<void> {
     const { locks } = this.components
-    // A lock that is held for the life of the process must not get it killed before it has left.
-    const { dockerDeadline, shutdownDeadline } = internalsOf(this.#cluster)
-    const releaseAt = dockerDeadline ?? shutdownDeadline
-    if (releaseAt !== undefined)
-      after(Math.max(0, releaseAt - performance.now()), () => locks.releaseHandles()).unref()
+    const overdue = after(this.#handleTimeoutMs(phaseMs), this.#revokeHandles).unref()
+    void this.stopped.then(() => overdue.cancel())
     // Wait for long jobs first, because data that changes after its transfer would be lost.
     if (this.#unusedShutdownMs > 0) {
       await locks.stepDown(stoppedError(), this.#unusedShutdownMs)
@@ -254,6 +266,8 @@ export class Lifecycle implements ComponentHost {
       handOverDataFinally(this.#cluster, timeoutMs),
       postponeLeave(this, this.#voterDeadline(phaseMs)),
     ])
+    // The wait for the locks can time out just before `overdue`.
+    this.#revokeHandles()
   }
 
   /** Stops the driver without notifying other members, and rejects all pending calls. */

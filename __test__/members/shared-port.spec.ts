@@ -12,7 +12,7 @@ staggerTests()
 
 test('workers that share a port and reach no seed are not ready, and grant no lock or claim', async (t) => {
   await using holder = await Cluster.start()
-  await holder.lock('invoice')
+  await using _held = await holder.lock('invoice')
   let isRegistryUp = false
   const seeds = () => {
     if (!isRegistryUp) throw new Error('the registry is down')

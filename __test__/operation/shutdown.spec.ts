@@ -27,6 +27,7 @@ import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { WebSocket, WebSocketServer } from 'ws'
 import { Cluster } from '../../ts/index.js'
+import { internalsOf } from '../../ts/internals.js'
 import { type ClosableServer, defaultDelayMs } from '../../ts/operation/shutdown.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
@@ -237,6 +238,40 @@ test('shutdown() aborts the signal of a lock without a function, and waits for i
   t.true(held.valid)
   await held.release()
   await ending
+})
+
+test('leave() gives up a lock that is never released, and names only that lock in the log', async (t) => {
+  const warnings: object[] = []
+  const cluster = await Cluster.start({ logger: { warn: (fields) => void warnings.push(fields) } })
+  const kept = await cluster.namespace('jobs').lock('kept')
+  const released = await cluster.lock('released')
+  released.signal.addEventListener('abort', () => released.release())
+  await cluster.leave({ timeoutMs: 50 })
+  t.false(kept.valid)
+  t.like(
+    warnings.filter((fields) => 'locks' in fields),
+    [{ locks: ['jobs/kept'], count: 1 }],
+  )
+})
+
+test('a lock without a function still gets the timeout of leave() after servers have used up timeoutMs', async (t) => {
+  const cluster = await Cluster.start()
+  const held = await cluster.lock('job')
+  const ending = cluster.shutdown({ server: { close() {} }, delayMs: 0, timeoutMs: 50 })
+  await once(held.signal, 'abort')
+  // Timers fire in the order of their deadlines, however busy the machine is.
+  await sleep(100)
+  t.true(held.valid)
+  await held.release()
+  await ending
+})
+
+test("a lock that is never released does not delay a leave beyond Docker's deadline", async (t) => {
+  const cluster = await Cluster.start({ logger: {} })
+  const held = await cluster.lock('singleton')
+  internalsOf(cluster).dockerDeadline = performance.now() + 50
+  await cluster.leave({ timeoutMs: 600_000 })
+  t.false(held.valid)
 })
 
 test('shutdown() leaves although a job outlasts timeoutMs and the tags are full', async (t) => {

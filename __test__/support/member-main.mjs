@@ -43,8 +43,9 @@ answer({
     return result
   },
   async lock(key, options) {
-    const { token } = await cluster.lock(key, options)
-    return { token, at: Date.now() }
+    const held = await cluster.lock(key, options)
+    held.signal.addEventListener('abort', () => held.release())
+    return { token: held.token, at: Date.now() }
   },
   /** Returns how many of this many keys each member owns on the ring. */
   countOwners(keys) {

@@ -6,6 +6,8 @@ import { type Cluster, HearsayError, type Held } from 'hearsay'
 /** A rejection travels as a result, because `play` retries errors. */
 type Outcome = { moves: string[] } | { rejection: string }
 
+type Room = { lock: Held; idleTimer: NodeJS.Timeout; moves?: string[] }
+
 export interface Schema {
   state: { [key: `room/${string}`]: string[] }
   queries: { play: (request: { name: string; move: string }) => Outcome }
@@ -31,7 +33,7 @@ export async function startRooms(
 ) {
   const ring = cluster.ring({ filter: { tags: { role: 'rooms' } } })
   const isMine = (name: string) => ring.owner(name) === cluster.self.name
-  const rooms = new Map<string, { lock: Held; idleTimer: NodeJS.Timeout; moves?: string[] }>()
+  const rooms = new Map<string, Room>()
   const queues = new Map<string, Promise<unknown>>()
 
   /** Runs the tasks of one room in sequence. */
@@ -46,11 +48,7 @@ export async function startRooms(
 
   async function apply(name: string, move: string): Promise<Outcome> {
     if (!isMine(name)) throw new Error(`room ${name} has moved`)
-    const room = rooms.get(name) ?? {
-      lock: await cluster.lock(`room/${name}`, { timeoutMs }),
-      idleTimer: setTimeout(() => enqueue(name, () => close(name)), idleMs).unref(),
-    }
-    rooms.set(name, room)
+    const room = rooms.get(name) ?? (await open(name))
     room.idleTimer.refresh()
     const fenced = { lock: room.lock, timeoutMs }
     try {
@@ -75,6 +73,16 @@ export async function startRooms(
       await close(name)
       throw error
     }
+  }
+
+  async function open(name: string): Promise<Room> {
+    const lock = await cluster.lock(`room/${name}`, { timeoutMs })
+    const closeSoon = () => void enqueue(name, () => close(name))
+    // A member that leaves waits until its locks are released.
+    lock.signal.addEventListener('abort', closeSoon)
+    const room = { lock, idleTimer: setTimeout(closeSoon, idleMs).unref() }
+    rooms.set(name, room)
+    return room
   }
 
   async function close(name: string): Promise<void> {

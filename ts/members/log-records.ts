@@ -7,6 +7,8 @@ import { after } from '../common/timers.js'
  * separate clusters, which merge within this time.
  */
 const MERGE_GRACE_MS = 5_000
+/** The most locks that one warning names. */
+const NAMED_LOCKS_MAX = 10
 
 /**
  * Logs the addon events that exist only for the log, and ignores all others. `isForeign` returns true for an
@@ -39,6 +41,18 @@ export function logEvent(log: Log, event: NativeEvent, isForeign: (address: stri
       break
     }
   }
+}
+
+/** Reports the locks that a leaving member has waited for in vain. */
+export function warnOfUnreleasedLocks(log: Log, locks: readonly { key: string; namespace?: string }[]): void {
+  if (locks.length === 0) return
+  const names = locks
+    .slice(0, NAMED_LOCKS_MAX)
+    .map(({ key, namespace }) => (namespace === undefined ? key : `${namespace}/${key}`))
+  const text = 'leaving with locks that were not released in time'
+  const remedy = 'Release a lock when its `signal` aborts, or raise `timeoutMs` for a long job.'
+  log.alarm(`${text}: ${names.join(', ')}`, remedy)
+  log.write('warn', { locks: names, count: locks.length, remedy }, text)
 }
 
 /** Reports a stop with writes that are not on disk. `changes` is the number of their keys, if it is known. */
