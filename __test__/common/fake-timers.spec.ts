@@ -1,7 +1,10 @@
-import { execFileSync } from 'node:child_process'
+import { execFile } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
+import { pathToFileURL } from 'node:url'
+import { promisify } from 'node:util'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
+import { bundle } from '../support/bundle.js'
 
 /** The globals that test runners replace with fake timers. */
 const faked = ['setTimeout', 'setInterval', 'setImmediate', 'queueMicrotask', 'performance', 'Date'] as const
@@ -37,12 +40,39 @@ test.serial('members start, write, claim and exchange messages under fake timers
   }
 })
 
-test('start() rejects if node:test has mocked the timers before the import', (t) => {
-  const script = `(await import('node:test')).mock.timers.enable()
-    const { Cluster } = await import('${new URL('../../ts/index.ts', import.meta.url)}')
-    await Cluster.start().catch(({ code }) => console.log(code))`
-  const args = ['--import=@oxc-node/core/register', '--input-type=module', '-e', script]
-  t.is(execFileSync(process.execPath, args, { encoding: 'utf8' }), 'ERR_HEARSAY_SYSTEM\n')
+/** Runs `before`, imports the library, runs `after`, and takes a lock. Resolves with 'locked' or an error code. */
+async function lockInChild(before: string, after = ''): Promise<string> {
+  const library = pathToFileURL(await bundle(new URL('../../ts/index.ts', import.meta.url)))
+  const script = `${before}
+    const { Cluster } = await import('${library}');
+    ${after}
+    try {
+      await using cluster = await Cluster.start()
+      await cluster.waitFor({ members: 2, timeoutMs: 1 }).catch(() => {})
+      process.stdout.write(await cluster.lock('job', () => 'locked'))
+    } catch ({ code }) {
+      process.stdout.write(code)
+    }`
+  const args = ['--input-type=module', '-e', script]
+  return (await promisify(execFile)(process.execPath, args, { timeout: 60_000 })).stdout
+}
+
+test('a member works under fake timers from before the import that link to their originals', async (t) => {
+  // As `@sinonjs/fake-timers` does, which Sinon, Jest and Vitest use.
+  const install = `const clock = {}
+    for (const name of ${JSON.stringify(faked)}) {
+      clock['_' + name] = globalThis[name]
+      globalThis[name] = Object.assign(() => {}, { clock })
+    }
+    process.getBuiltinModule('node:timers/promises').setTimeout = () => new Promise(() => {})
+    process.getBuiltinModule('node:module').syncBuiltinESMExports()`
+  t.is(await lockInChild(install), 'locked')
+})
+
+test('start() rejects if node:test has mocked a timer before the import, but not after it', async (t) => {
+  const mock = (options: string): string => `(await import('node:test')).mock.timers.enable(${options})`
+  t.is(await lockInChild(mock(`{ apis: ['setTimeout'] }`)), 'ERR_HEARSAY_SYSTEM')
+  t.is(await lockInChild('', mock('')), 'locked')
 })
 
 test('only the command line uses the global timers and clocks', (t) => {

@@ -163,16 +163,14 @@ function encodeLenientJson(what: string, value: unknown): string {
 
 /**
  * Encodes a value as the codec `json` does. `hint` is appended to the error if `JSON.stringify` would accept
- * the value.
+ * the value, and `bytesHint` if the whole value is binary.
  */
 export function encodeJson(what: string, value: unknown, hint = '', bytesHint: string = TEXT_HINT): string {
   // A `Buffer` has a `toJSON` method, but would come back as a plain object.
-  if (types.isUint8Array(value))
-    throw codecError(
-      what,
-      'encoded',
-      new Error(`JSON cannot represent ${value.constructor.name}${bytesHint}`),
-    )
+  if (types.isUint8Array(value)) {
+    const cause = new Error(`JSON cannot represent ${value.constructor.name}${bytesHint}`)
+    throw codecError(what, 'encoded', cause)
+  }
   let text: string | undefined
   let cause: unknown
   let loss: ReturnType<typeof findJsonLoss>

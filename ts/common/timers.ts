@@ -31,15 +31,13 @@ export const setImmediate: typeof globalThis.setImmediate = real(globalThis, 'se
 export const queueMicrotask: typeof globalThis.queueMicrotask = real(globalThis, 'queueMicrotask')
 export const nextTick: typeof process.nextTick = real(process, 'nextTick').bind(process)
 
-/** Whether the captured timers run. Those of `node:test` do not, if they were mocked before this file was loaded. */
-export async function areTimersReal(): Promise<boolean> {
-  let hasRun = false
-  setImmediate(() => {
-    hasRun = true
-  })
-  await scheduler.yield()
-  return hasRun
-}
+/**
+ * Whether `node:test` had mocked a timer when this file was loaded. Its mocks have no link to their originals. They
+ * are bound private methods, unlike the timers of any runtime.
+ */
+export const ARE_TIMERS_MOCKED: boolean = [globalThis.setTimeout, globalThis.setInterval, setImmediate].some(
+  ({ name }) => name.startsWith('bound #'),
+)
 
 /**
  * The parts of the global `performance` that the library uses. Runtimes other than Node.js may lack
@@ -78,6 +76,7 @@ const { timeOrigin } = clock
 /** Like {@link epochMs}, but unaffected by steps of the wall clock since the process started. */
 export const monotonicEpochMs = (): number => timeOrigin + performance.now()
 
+// Sinon's fake of the promise version of `setTimeout` has no link to its original, but it leaves `scheduler` alone.
 const wait = scheduler.wait.bind(scheduler)
 
 /**
