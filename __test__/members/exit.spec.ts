@@ -1,8 +1,11 @@
 import { once } from 'node:events'
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { child } from '../support/child.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { faults } from '../../ts/testing.js'
+import { type ChildOptions, child } from '../support/child.js'
 import { staggerTests } from '../support/stagger.js'
+import { PATIENT } from '../support/steady.js'
+import { until } from '../support/until.js'
 
 const ends = test.macro(async (t, script: string, stdout: string) => {
   const ended = await child(script)
@@ -62,13 +65,19 @@ test(
   'stopped\n',
 )
 
+/** Runs `script` in a child whose member `c` has joined `server`. */
+const beside = (server: Cluster, script: string, options: ClusterOptions = {}, childOptions?: ChildOptions) =>
+  child(
+    `const c = await Cluster.start(${JSON.stringify({ seeds: [server.self.address], ...options })})
+    await c.ready({ members: 2, timeoutMs: 60_000 })
+    ${script}`,
+    childOptions,
+  )
+
 test('process.exit(0) leaves after the exit listeners, which run once', async (t) => {
   await using server = await Cluster.start()
   const left = once(server, 'memberLeft')
-  const { code, stdout, stderr } = await child(`
-    const c = await Cluster.start({ seeds: ['${server.self.address}'] })
-    await c.ready({ members: 2, timeoutMs: 60_000 })
-    process.on('exit', () => { c.state.set('last', c.state.get('first')); console.log('listener') })
+  const { code, stdout, stderr } = await beside(server, `process.on('exit', () => { c.state.set('last', c.state.get('first')); console.log('listener') })
     c.state.set('first', 1)
     process.exit(0)`)
   t.deepEqual({ code, stdout }, { code: 0, stdout: 'listener\n' }, stderr)
@@ -76,13 +85,51 @@ test('process.exit(0) leaves after the exit listeners, which run once', async (t
   t.is(server.state.get('last'), 1)
 })
 
+test('process.exit(0) waits while a peer keeps acknowledging a bulk write', async (t) => {
+  await using server = await Cluster.start()
+  // At this rate, the values take 2 s.
+  const { code, stderr } = await beside(
+    server,
+    `for (let row = 0; row < 20; row++) c.state.set('row/' + row, 'x'.repeat(20_000))
+    process.exit(0)`,
+    { bandwidth: { bytesPerSecondMax: 200_000 } },
+  )
+  t.deepEqual({ code, stderr, keys: server.state.size }, { code: 0, stderr: '', keys: 20 })
+})
+
+test('process.exit(0) reports the writes that an unreachable peer has not acknowledged', async (t) => {
+  await using server = await Cluster.start({ profile: 'local', logger: {} })
+  server.respond('cut', (address) => faults(server).cut([String(address)]))
+  const { code, stderr } = await beside(
+    server,
+    `await c.request('${server.self.name}', 'cut', c.self.address, { timeoutMs: 2_500 }).catch(() => {})
+    c.state.set('late', 1)
+    process.exit(0)`,
+    { profile: 'local' },
+  )
+  t.is(code, 0)
+  t.regex(stderr, /acknowledged all writes: 1 may be lost/)
+})
+
+test('process.exit(0) leaves without waiting for a responder, which can no longer finish', async (t) => {
+  await using server = await Cluster.start({ logger: {} })
+  server.subscribe('ready', (name) => server.request(String(name), 'exit', null, PATIENT).catch(() => {}))
+  const { code } = await beside(
+    server,
+    `c.respond('exit', () => new Promise(() => process.stdout.write('exiting', () => process.exit(0))))
+    c.broadcast('ready', c.self.name)`,
+    { name: 'script' },
+    // Less than the leave's limit.
+    { aliveMs: 15_000 },
+  )
+  t.is(code, 0)
+  await until(() => server.member('script')?.liveness === 'left')
+})
+
 test('another exit code counts as a crash', async (t) => {
   await using server = await Cluster.start({ logger: {} })
   const died = once(server, 'memberDied')
-  const { code } = await child(`
-    const c = await Cluster.start({ seeds: ['${server.self.address}'] })
-    await c.ready({ members: 2, timeoutMs: 60_000 })
-    process.exit(3)`)
+  const { code } = await beside(server, 'process.exit(3)')
   t.is(code, 3)
   await died
 })

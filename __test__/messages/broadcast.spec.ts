@@ -282,7 +282,7 @@ test.serial('a direct message does not overtake the broadcasts of earlier callba
 
 for (const [what, last] of Object.entries({
   'blocks the event loop': 'Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)',
-  'exits the process': 'process.exit(0)',
+  'exits the process with an error': 'process.exit(1)',
   'gets SIGKILL': "process.kill(process.pid, 'SIGKILL')",
   'gets SIGTERM': "process.kill(process.pid, 'SIGTERM')",
   'stops the member': 'void sender.stop()',

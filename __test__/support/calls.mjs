@@ -24,6 +24,6 @@ export function answer(calls) {
       process.send({ id, error: `${error?.code ?? ''} ${error?.message ?? error}`.trim() })
     }
   })
-  // A child must not outlive a killed parent.
-  process.on('disconnect', () => process.exit(0))
+  // A child must not outlive a killed parent. With the code 0, its member would first wait for its peers.
+  process.on('disconnect', () => process.exit(1))
 }

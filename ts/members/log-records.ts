@@ -27,7 +27,7 @@ export function logEvent(log: Log, event: NativeEvent, isForeign: (address: stri
       const text = 'left before a remaining member acknowledged all writes'
       const remedy = isIsolated
         ? 'No other member was reachable. Check the network and `seeds`, then repeat the writes that are missing.'
-        : 'If other members were reachable, pass a longer timeoutMs to leave().'
+        : 'If other members were reachable, call leave() with a longer timeoutMs.'
       log.alarm(`${text}: ${writes} may be lost`, remedy)
       log.write('warn', { writes }, text)
       break

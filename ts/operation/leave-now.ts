@@ -3,18 +3,25 @@ import { attachedCaches } from '../common/attached.js'
 import { attempt } from '../common/errors.js'
 import type { Log } from '../common/log.js'
 import { perProcess } from '../common/per-process.js'
+import { performance } from '../common/timers.js'
 import { writeBuffersOf } from '../common/write-buffers.js'
 import { internalsOf, roundTripsOf } from '../internals.js'
 import { stopTimeoutMs } from '../members/lifetime.js'
 import { logEvent, warnOfUnsavedWrites } from '../members/log-records.js'
 import type { NativeCluster } from '../native.js'
+import { hasAnnouncedLeave } from '../state/durability.js'
 import { wantsWritesSaved } from '../state/unsaved-writes.js'
 
 /**
- * How long an exiting process waits for each of two steps: handing cached values to other members, and
- * leaving.
+ * The limit of an exiting process's leave. The addon announces the leave as soon as a peer has all writes or no
+ * peer is live, and otherwise after half of this time.
  */
-const LEAVE_TIMEOUT_MS = 500
+const LEAVE_TIMEOUT_MS = 20_000
+/**
+ * The time for what only a running event loop could complete: sending cached values, and the requests in progress
+ * after the announcement.
+ */
+const PENDING_WORK_TIMEOUT_MS = 500
 const POLL_INTERVAL_MS = 5
 
 /**
@@ -28,10 +35,12 @@ export function leaveNow(cluster: object): void {
   const { native, log, storagePath } = internals
   if (native === undefined || log === undefined) return
   const stranded = internals.strandedWritesError?.()
-  const timeoutMs = attempt(() => roundTripsOf(cluster).timeoutMs(LEAVE_TIMEOUT_MS)) ?? LEAVE_TIMEOUT_MS
+  const workMs =
+    attempt(() => roundTripsOf(cluster).timeoutMs(PENDING_WORK_TIMEOUT_MS)) ?? PENDING_WORK_TIMEOUT_MS
   // This fails if the member is already stopping. It may still be saving its writes then.
-  attempt(() => beginLeave(cluster, native, timeoutMs))
-  const outcome = waitForStop(native, log, timeoutMs + stopTimeoutMs(storagePath !== undefined))
+  attempt(() => beginLeave(cluster, native, workMs))
+  const timeoutMs = LEAVE_TIMEOUT_MS + stopTimeoutMs(storagePath !== undefined)
+  const outcome = waitForStop(native, log, timeoutMs, idleLeaveStopper(native, workMs))
   internals.native = undefined
   if (outcome === 'stuck' && storagePath !== undefined) warnOfUnsavedWrites(log, undefined)
   if (stranded !== undefined)
@@ -44,15 +53,39 @@ export function leaveNow(cluster: object): void {
   if ((stranded !== undefined || hasUnsavedWrites) && !Number(process.exitCode)) process.exitCode = 1
 }
 
-function beginLeave(cluster: object, native: NativeCluster, timeoutMs: number): void {
+function beginLeave(cluster: object, native: NativeCluster, workMs: number): void {
   for (const buffer of writeBuffersOf(cluster)) attempt(() => buffer.flush())
-  for (const part of attachedCaches(cluster)) part.handOverNow?.(timeoutMs)
+  for (const part of attachedCaches(cluster)) part.handOverNow?.(workMs)
   native.flushMessages()
-  native.leave(timeoutMs)
+  native.leave(LEAVE_TIMEOUT_MS)
+}
+
+/**
+ * Returns a function for each poll of a leave. It stops the member once the leave is announced and no peer has
+ * acknowledged a write for `idleMs`, because the addon would wait for responders that can no longer run.
+ */
+function idleLeaveStopper(native: NativeCluster, idleMs: number): (waitedMs: number) => void {
+  const announceBy = performance.now() + LEAVE_TIMEOUT_MS / 2
+  let last: { waitedMs: number; acks: number } | undefined
+  return (waitedMs) => {
+    // After a late announcement, writes are still unconfirmed. The addon reports them when it times out.
+    const isDue = last
+      ? waitedMs >= last.waitedMs + idleMs
+      : hasAnnouncedLeave(native) && performance.now() < announceBy
+    if (!isDue) return
+    const acks = native.metrics().talk?.seenReceived ?? 0
+    if (acks === last?.acks) native.stop()
+    last = { waitedMs, acks }
+  }
 }
 
 /** Blocks until the addon has stopped, which follows its last write to disk. Logs the writes that it has lost. */
-function waitForStop(native: NativeCluster, log: Log, timeoutMs: number): 'stopped' | 'unsaved' | 'stuck' {
+function waitForStop(
+  native: NativeCluster,
+  log: Log,
+  timeoutMs: number,
+  onPoll: (waitedMs: number) => void,
+): 'stopped' | 'unsaved' | 'stuck' {
   const nothing = new Int32Array(new SharedArrayBuffer(4))
   let isSaved = true
   // Count the waits instead of reading a clock, so that a pause of the process does not use up the time.
@@ -65,6 +98,8 @@ function waitForStop(native: NativeCluster, log: Log, timeoutMs: number): 'stopp
         warnOfUnsavedWrites(log, event.changes)
       }
     }
+    // The addon's calls throw once it has begun to stop.
+    attempt(() => onPoll(waitedMs))
     Atomics.wait(nothing, 0, 0, POLL_INTERVAL_MS)
   }
   return 'stuck'

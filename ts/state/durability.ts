@@ -11,7 +11,9 @@ import { StrandedWrites, type StrandedWritesHost } from './stranded-writes.js'
 /** Makes the addon wait for all live peers, including those that join meanwhile. */
 const ALL_PEERS = 2 ** 32 - 1
 
-const hasAnnouncedLeave = (native: NativeCluster): boolean => readMember(native.me())?.liveness === 'left'
+/** @internal Whether this member has announced its leave to its peers. */
+export const hasAnnouncedLeave = (native: NativeCluster): boolean =>
+  readMember(native.me())?.liveness === 'left'
 
 /** @internal What {@link Durability} needs from its cluster. */
 export interface DurabilityHost extends SeedRefusalHost, StrandedWritesHost {
