@@ -77,9 +77,12 @@ const beside = (server: Cluster, script: string, options: ClusterOptions = {}, c
 test('process.exit(0) leaves after the exit listeners, which run once', async (t) => {
   await using server = await Cluster.start()
   const left = once(server, 'memberLeft')
-  const { code, stdout, stderr } = await beside(server, `process.on('exit', () => { c.state.set('last', c.state.get('first')); console.log('listener') })
+  const { code, stdout, stderr } = await beside(
+    server,
+    `process.on('exit', () => { c.state.set('last', c.state.get('first')); console.log('listener') })
     c.state.set('first', 1)
-    process.exit(0)`)
+    process.exit(0)`,
+  )
   t.deepEqual({ code, stdout }, { code: 0, stdout: 'listener\n' }, stderr)
   await left
   t.is(server.state.get('last'), 1)

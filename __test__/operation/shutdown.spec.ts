@@ -175,25 +175,28 @@ for (const [kind, listen] of Object.entries(downloadServers)) {
   })
 }
 
-test.serial('shutdown() sends the rest of a response on the second address of Fastify on localhost', async (t) => {
-  // Whatever the hosts file says. Loopback has a second IPv4 address only on Linux.
-  const second = process.platform === 'linux' ? '127.0.0.2' : '::1'
-  const { lookup } = dns
-  t.teardown(() => Object.assign(dns, { lookup }))
-  const all = ['127.0.0.1', second].map((address) => ({ address, family: isIP(address) }))
-  Object.assign(dns, {
-    lookup: (host: string, options: LookupAllOptions, done: Parameters<LookupFunction>[2]) =>
-      host === 'localhost' ? done(null, all) : lookup(host, options, done),
-  })
-  const cluster = await Cluster.start()
-  const app = fastify().get('/download', async () => DOWNLOAD)
-  await app.listen({ port: 0 })
-  const download = await beginDownload((app.server.address() as AddressInfo).port, second)
-  const ended = cluster.shutdown({ server: app, delayMs: 0, timeoutMs: 600_000 })
-  await once(app.server, 'close')
-  t.is((await buffer(download)).length, DOWNLOAD.length)
-  await ended
-})
+test.serial(
+  'shutdown() sends the rest of a response on the second address of Fastify on localhost',
+  async (t) => {
+    // Whatever the hosts file says. Loopback has a second IPv4 address only on Linux.
+    const second = process.platform === 'linux' ? '127.0.0.2' : '::1'
+    const { lookup } = dns
+    t.teardown(() => Object.assign(dns, { lookup }))
+    const all = ['127.0.0.1', second].map((address) => ({ address, family: isIP(address) }))
+    Object.assign(dns, {
+      lookup: (host: string, options: LookupAllOptions, done: Parameters<LookupFunction>[2]) =>
+        host === 'localhost' ? done(null, all) : lookup(host, options, done),
+    })
+    const cluster = await Cluster.start()
+    const app = fastify().get('/download', async () => DOWNLOAD)
+    await app.listen({ port: 0 })
+    const download = await beginDownload((app.server.address() as AddressInfo).port, second)
+    const ended = cluster.shutdown({ server: app, delayMs: 0, timeoutMs: 600_000 })
+    await once(app.server, 'close')
+    t.is((await buffer(download)).length, DOWNLOAD.length)
+    await ended
+  },
+)
 
 test('shutdown() cuts a response that its client has not read by timeoutMs', async (t) => {
   const cluster = await Cluster.start()
