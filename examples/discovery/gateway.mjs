@@ -8,12 +8,12 @@ const cluster = await Cluster.start({ seeds: seeds(), tags: { role: 'gateway' } 
 
 const app = express()
 app.get('/orders', async (_request, response) => {
-  for (const { tags } of cluster.discover({ tags: { role: 'orders' } })) {
+  for (const { tags } of cluster.discover({ tags: { role: 'orders' } }).slice(0, 2)) {
     try {
       const answer = await fetch(`${tags.url}/orders`, { signal: AbortSignal.timeout(5_000) })
       return response.status(answer.status).send(await answer.text())
     } catch {
-      // It has died, and the others do not know yet: the next one answers. Repeat only requests that change nothing.
+      // The server has crashed or hangs, which is not detected yet. Retry only requests that are safe to repeat.
     }
   }
   return response.status(503).send('no server for orders')

@@ -30,6 +30,6 @@ console.log('the gateway has found 3 servers')
 const [first, second, third] = servers
 await during('one ends', first.stop())
 await during('one is killed', second.kill())
-await third.stop()
+await third.kill()
 console.log('without servers:', (await until(ask, ({ status }) => status !== 200)).status)
 await gateway.kill()

@@ -1,4 +1,4 @@
-// A service that others find by its tags. When it is asked to end, no request is lost.
+// A service that others find by its tags. Its graceful shutdown loses no request.
 import { once } from 'node:events'
 import express from 'express'
 import { Cluster } from 'hearsay'
@@ -7,7 +7,7 @@ import { ready, seeds } from '../processes.mjs'
 const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
 
 const app = express()
-app.get('/orders', (_request, response) => response.json({ orders: 3, from: cluster.self.name }))
+app.get('/orders', (_request, response) => response.json({ orders: 3, from: process.pid }))
 const server = app.listen(0, '127.0.0.1')
 await once(server, 'listening')
 
@@ -17,7 +17,7 @@ const cluster = await Cluster.start({
 })
 
 void stopRequested.then(async () => {
-  await cluster.shutdown({ server, delayMs: 1_000 }) // gateways now prefer the other servers
+  await cluster.shutdown({ server }) // keeps serving while gateways switch to the other servers
   process.exit(0)
 })
 ready('http', server, cluster)
