@@ -70,6 +70,14 @@ function phi() {
   let n = 0
   const one = (detectors) => () => detectors[n++ % 1_000].phi(200_000 + (n % 2_000))
   const peer = { act: one(plain) }
+  const readPlain = () => {
+    const now = 200_000 + (n++ % 2_000)
+    for (let i = 0; i < plain.length; i++) into[i] = plain[i].phi(now)
+  }
+  const batch = (detectors) => ({
+    hearsay: { act: () => PhiAccrualDetector.phiAll(detectors, 200_000 + (n++ % 2_000), into), calls: 1_000 },
+    'plain JavaScript': { act: readPlain, calls: 1_000 },
+  })
   let beats = 200
   const beat = (detectors) => () => detectors[beats++ % 1_000].heartbeat(beats * 1_000)
   return {
@@ -78,15 +86,8 @@ function phi() {
       'plain JavaScript': peer,
     },
     'phi, normal model': { hearsay: { act: one(normal) }, 'plain JavaScript': peer },
-    'phi in a batch of 1,000 detectors, normal model': {
-      hearsay: { act: () => PhiAccrualDetector.phiAll(normal, 200_000 + (n++ % 2_000), into), calls: 1_000 },
-      'plain JavaScript': {
-        act: () => {
-          for (let i = 0; i < plain.length; i++) into[i] = plain[i].phi(201_000)
-        },
-        calls: 1_000,
-      },
-    },
+    'phi in a batch of 1,000 detectors, exponential model': batch(exponential),
+    'phi in a batch of 1,000 detectors, normal model': batch(normal),
     // This case must be the last one, because it advances the time of the detectors.
     'record a heartbeat': { hearsay: { act: beat(normal) }, 'plain JavaScript': { act: beat(plain) } },
   }
