@@ -47,6 +47,20 @@ const SERVERS = {
       return ['--data-dir', folder, ...`--log-level error --pre-vote ${listen} ${cluster}`.split(' ')]
     },
   },
+  consul: {
+    program: 'consul',
+    variable: 'CONSUL',
+    install: 'micromamba create -p servers -c conda-forge consul',
+    // The agent listens only on loopback, and does not check for updates.
+    args: async (port, _folder, peers) => [
+      ...'agent -dev -bind 127.0.0.1 -client 127.0.0.1 -log-level err'.split(' '),
+      ...['-hcl', 'disable_update_check = true', '-hcl', 'connect { enabled = false }'],
+      ...[
+        '-hcl',
+        `ports { http = ${port} server = ${peers} serf_lan = ${await freePort()} serf_wan = -1 dns = -1 grpc = -1 }`,
+      ],
+    ],
+  },
 }
 
 const MEMORY = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
@@ -118,7 +132,7 @@ export async function startEtcdMember(ip, ips) {
 async function launch(kind, { port, peers, group, directory, parent = tmpdir() }) {
   const server = SERVERS[kind]
   const folder = directory ?? mkdtempSync(join(parent, `hearsay-bench-${kind}-`))
-  const child = spawn(programOf(server), server.args(port, folder, peers, group), { stdio: 'ignore' })
+  const child = spawn(programOf(server), await server.args(port, folder, peers, group), { stdio: 'ignore' })
   const end = () => child.kill()
   process.once('exit', end)
   for (let tries = 0; !(await answers(port)); tries++) {
