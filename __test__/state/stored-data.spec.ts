@@ -1,6 +1,6 @@
 // Opens storage directories and backups that earlier releases wrote with `__test__/system/upgrade/write-fixtures.ts`:
-// commit 391822dd in format 1, and commits 32f04763, 696b889f, db5e3373, 37a6c6ef, 939345cd, 813efcb2, f6dd593a and
-// ae346f84 in format 2.
+// commit 391822dd in format 1, and commits 32f04763, 696b889f, db5e3373, 37a6c6ef, 939345cd, 813efcb2, f6dd593a,
+// ae346f84 and 647b9b280 in format 2.
 // Never replace them by files of a later release.
 
 import { once } from 'node:events'
@@ -29,6 +29,7 @@ const RELEASES = {
   '813efcb2': '813efcb2',
   f6dd593a: 'f6dd593a',
   ae346f84: 'ae346f84',
+  '647b9b280': '647b9b280',
 }
 type Release = keyof typeof RELEASES
 const fixtureOf = (release: Release, name: string): string => join(FIXTURES, RELEASES[release], name)
@@ -132,25 +133,27 @@ test('a directory of db5e3373 keeps its record of deletes, also after a restart'
   await assertData(t, c, 7)
 })
 
-test('the directories of ae346f84 keep their roster, and its `leadEach` job resumes', async (t) => {
-  await using a = await start('a', await copyOf(t, 'ae346f84', 'a'))
-  await using b = await start('b', await copyOf(t, 'ae346f84', 'b'), [a.self.address])
-  await using c = await start('c', await copyOf(t, 'ae346f84', 'c'), [a.self.address])
-  const roster = c.roster('users')
-  const { version } = roster
-  await giveUpLastVoter(a)
-  // A member that did not recognize its directory would change the roster, to copy its data again.
-  for (const member of [a, b, c]) await member.roster('users').join(() => {}, PATIENT)
-  t.deepEqual(
-    roster.members().map(({ name, status }) => `${name} ${status}`),
-    ['a active', 'b active', 'c active'],
-  )
-  t.deepEqual([roster.version, roster.next], [version, undefined])
-  // The workers of the earlier processes must not keep their keys.
-  const running = new Set<string>()
-  b.leadEach('partitions', ['0', '1', '2'], async (key, { signal }) => {
-    running.add(key)
-    await once(signal, 'abort')
+for (const release of ['ae346f84', '647b9b280'] as const) {
+  test(`the directories keep their roster, and their \`leadEach\` job resumes (${release})`, async (t) => {
+    await using a = await start('a', await copyOf(t, release, 'a'))
+    await using b = await start('b', await copyOf(t, release, 'b'), [a.self.address])
+    await using c = await start('c', await copyOf(t, release, 'c'), [a.self.address])
+    const roster = c.roster('users')
+    const { version } = roster
+    await giveUpLastVoter(a)
+    // A member that did not recognize its directory would change the roster, to copy its data again.
+    for (const member of [a, b, c]) await member.roster('users').join(() => {}, PATIENT)
+    t.deepEqual(
+      roster.members().map(({ name, status }) => `${name} ${status}`),
+      ['a active', 'b active', 'c active'],
+    )
+    t.deepEqual([roster.version, roster.next], [version, undefined])
+    // The workers of the earlier processes must not keep their keys.
+    const running = new Set<string>()
+    b.leadEach('partitions', ['0', '1', '2'], async (key, { signal }) => {
+      running.add(key)
+      await once(signal, 'abort')
+    })
+    await until(() => running.size === 3)
   })
-  await until(() => running.size === 3)
-})
+}
