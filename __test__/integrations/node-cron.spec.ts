@@ -215,7 +215,7 @@ test('a shutdown aborts the locks from before a running job, and spares those of
   t.false(ofJob.signal.aborted)
   t.false(await runCoordinator(b, { noOverlap: true }).shouldRun(runOf('backup', 1), 0))
   await coordinator.onComplete(runOf('backup'))
-  await done
+  await Promise.all([earlier.release(), ofJob.release(), done])
 })
 
 test.serial('in a container with a grace period of 10 s, jobs get 8 s unless timeoutMs is set', async (t) => {
