@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { Aedes, type AedesOptions } from 'aedes'
 import ava, { type ExecutionContext } from 'ava'
-import { connect, type IClientOptions, type MqttClient } from 'mqtt'
+import { connect, type IClientOptions, type IPublishPacket, type MqttClient } from 'mqtt'
 import type { ClusterSource } from '../../ts/any-cluster.js'
 import {
   HearsayEmitter,
@@ -13,7 +13,7 @@ import {
 /** Declares a test that needs aedes 2. It goes by the version, so that a renamed method skips nothing. */
 export const mqtt5Test = Number.parseInt(Reflect.get(new Aedes(), 'version'), 10) >= 2 ? ava : ava.skip
 
-export type Device = MqttClient & { received: string[]; sessionPresent: boolean }
+export type Device = MqttClient & { packets: IPublishPacket[]; received: string[]; sessionPresent: boolean }
 
 export interface Broker {
   aedes: Aedes
@@ -50,9 +50,13 @@ export async function startBroker(
       new Promise((resolve, reject) => {
         const client = connect(url, { clientId, clean: false, reconnectPeriod: 0, ...more })
         const received: string[] = []
-        client.on('message', (_, payload) => received.push(`${payload}`))
+        const packets: IPublishPacket[] = []
+        client.on('message', (_, payload, packet) => {
+          received.push(`${payload}`)
+          packets.push(packet)
+        })
         client.on('connect', ({ sessionPresent }) =>
-          resolve(Object.assign(client, { received, sessionPresent })),
+          resolve(Object.assign(client, { packets, received, sessionPresent })),
         )
         client.on('error', reject).on('close', () => reject(new Error('the broker closed the connection')))
       }),

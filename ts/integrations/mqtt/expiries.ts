@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { attempt } from '../../common/errors.js'
-import { isAnything, isString, recordOf } from '../../common/shapes.js'
+import { isAnything, isString, optional, recordOf } from '../../common/shapes.js'
 import { queueMicrotask } from '../../common/timers.js'
 import { type Broker, type Client, hash } from './packets.js'
 import type { PacketStore } from './store.js'
@@ -8,91 +8,130 @@ import type { PacketStore } from './store.js'
 /** Prefix of the keys that name a client's latest connection. It is followed by the hash of a client ID. */
 const CONNECTION_PREFIX = 'c/'
 /** Prefix of the keys that mark an expired connection. It is followed by that hash and the connection's ID. */
-const EXPIRED_PREFIX = 'x/'
+const MARK_PREFIX = 'x/'
 
 interface Connection {
-  id: string
   client: string
   broker: string
+  /** Only a connection whose session can expire has an ID. */
+  id?: string
 }
 
-const isConnection = recordOf<Connection>({ id: isString, client: isString, broker: isString })
+const isConnection = recordOf<Connection>({ client: isString, broker: isString, id: optional(isString) })
 
-/** Whether aedes passes this client to end its session. */
+const connectionKey = (client: string): string => CONNECTION_PREFIX + hash(client)
+const markKey = ({ client, id }: Connection): string => `${MARK_PREFIX}${hash(client)}/${id}`
+
+/** Whether aedes passes this client because its MQTT 5 session has expired. */
 export const isExpiring = ({ version, closed }: Client): boolean => version === 5 && closed === true
+
+/** What {@link Expiries} needs from the other parts of the persistence. */
+export interface ExpiryHost {
+  hasSession(client: string): boolean
+  deleteSession(client: string): void
+  /** Deletes the will that the client has left on this broker. */
+  deleteWill(client: string): void
+}
 
 /**
  * The expiry of MQTT 5 sessions.
  *
  * aedes expires a session with a timer on the broker that the client has left. That broker cannot know whether
- * the client is beyond a partition, so it only marks its own connection. A session has expired if its latest
- * connection is marked. It gets no more messages, and is deleted when the client returns, or `keepMs`
- * after the mark.
+ * the client has reconnected beyond a partition, so it only marks its own connection. A session has expired if
+ * its latest connection is marked. It then gets no more messages, and is deleted when the client returns or the
+ * mark's TTL passes.
  */
 export class Expiries {
   readonly #store: PacketStore
   readonly #limits: { keepMs: number; sessionMs: number }
-  readonly #connectionIds = new WeakMap<Client, string>()
+  readonly #host: ExpiryHost
+  /** The IDs of this broker's connections. */
+  readonly #ids = new WeakMap<Client, string>()
 
-  constructor(store: PacketStore, limits: { keepMs: number; sessionMs: number }) {
+  constructor(store: PacketStore, limits: { keepMs: number; sessionMs: number }, host: ExpiryHost) {
     this.#store = store
     this.#limits = limits
+    this.#host = host
   }
 
-  /** Calls `onOverdue` for a session that has been expired for `keepMs`. */
-  watch(onOverdue: (clientHash: string) => void): void {
-    this.#store.watch(EXPIRED_PREFIX, isAnything, (key, mark) => {
-      const [, clientHash = ''] = key.split('/')
-      if (mark === undefined && key === this.#markOfLatest(clientHash)) onOverdue(clientHash)
-    })
-  }
-
-  /** aedes cancels a client's expiry and delayed will only if the client returns to the same broker. */
-  cancelTimersOfMovedClients(broker: Broker, onMoved: (id: string) => void): void {
-    const check = (id: string): void => {
-      const latest = this.#latest(hash(id))
-      if (latest === undefined || latest.broker === broker.id || broker.clients?.[id]) return
-      broker.clearSessionExpiry?.(id)
-      broker.clearDelayedWill?.(id)
-      onMoved(id)
-    }
-    this.#store.watch(CONNECTION_PREFIX, isConnection, (_, one) => one && attempt(() => check(one.client)))
-    // In a takeover, the old connection can close last. aedes starts the expiry after this event.
+  watch(broker: Broker): void {
+    broker.on?.('client', (client: Client) => attempt(() => this.#record(broker, client)))
+    // In a takeover, the old connection can close after the new one has replicated. aedes starts the expiry
+    // timer just after this event.
     broker.on?.('clientDisconnect', (client: Client) => {
-      if (this.#connectionIds.has(client)) queueMicrotask(() => attempt(() => check(client.id)))
+      if (this.#ids.has(client)) queueMicrotask(() => attempt(() => this.#follow(broker, hash(client.id))))
+    })
+    this.#store.watch(CONNECTION_PREFIX, isConnection, (key) =>
+      attempt(() => this.#follow(broker, key.slice(CONNECTION_PREFIX.length))),
+    )
+    this.#store.watch(MARK_PREFIX, isAnything, (key, mark) => {
+      const [, clientHash = ''] = key.split('/')
+      attempt(() =>
+        mark === undefined ? this.#deleteOverdue(clientHash, key) : this.#follow(broker, clientHash),
+      )
     })
   }
 
-  /** Records a new connection, unless its client has no session that can expire. */
-  recordConnection(client: Client, hasSession: boolean): void {
-    const key = CONNECTION_PREFIX + hash(client.id)
-    const canExpire = client.version === 5 && (hasSession || !client.clean)
-    // A delete needs no free space, so even a full store cannot leave an earlier connection as the latest.
-    if (!this.#store.state.delete(key) && !canExpire) return
-    const [id, { sessionMs }] = [randomUUID(), this.#limits]
-    this.#connectionIds.set(client, id)
-    const connection: Connection = { id, client: client.id, broker: this.#store.broker?.id ?? '' }
-    this.#store.state.set(key, connection, Number.isFinite(sessionMs) ? { ttlMs: sessionMs } : {})
-  }
-
-  /** Marks a connection. If that fails, its session lasts for `sessionMs`. */
+  /** Marks a closed connection. Without room for the mark, its session lasts for `sessionMs`. */
   markExpired(client: Client): void {
-    const id = this.#connectionIds.get(client)
-    if (id === undefined) return
-    const key = `${EXPIRED_PREFIX}${hash(client.id)}/${id}`
-    attempt(() => this.#store.state.set(key, true, { ttlMs: this.#limits.keepMs }))
+    attempt(() => {
+      const latest = this.#latest(hash(client.id))
+      if (latest?.id === undefined || latest.id !== this.#ids.get(client)) return
+      // The mark must expire before its connection, or nothing would delete the session.
+      const leftMs = this.#store.state.ttlMs(connectionKey(client.id)) ?? 0
+      this.#store.state.set(markKey(latest), true, {
+        ttlMs: Math.min(this.#limits.keepMs, Math.ceil(leftMs / 2)),
+      })
+    })
   }
 
   hasExpired(client: string): boolean {
-    // Only aedes 2 expires sessions, and this runs for every queued message.
-    return (
-      this.#store.broker?.clearSessionExpiry !== undefined &&
-      this.#store.state.has(this.#markOfLatest(hash(client)))
-    )
+    const latest = this.#latest(hash(client))
+    return latest !== undefined && this.#store.state.has(markKey(latest))
   }
 
-  #markOfLatest(clientHash: string): string {
-    return `${EXPIRED_PREFIX}${clientHash}/${this.#latest(clientHash)?.id}`
+  /**
+   * Records a connection if its session can expire, or if that of the previous connection could. The record is
+   * never renewed, because a partitioned broker would overwrite a newer one.
+   */
+  #record(broker: Broker, client: Client): void {
+    const canExpire = client.version === 5 && (!client.clean || this.#host.hasSession(client.id))
+    if (!canExpire && this.#latest(hash(client.id))?.id === undefined) return
+    const connection: Connection = { client: client.id, broker: broker.id }
+    if (canExpire) {
+      connection.id = randomUUID()
+      this.#ids.set(client, connection.id)
+    }
+    const { state } = this.#store
+    const { sessionMs } = this.#limits
+    try {
+      state.set(connectionKey(client.id), connection, Number.isFinite(sessionMs) ? { ttlMs: sessionMs } : {})
+    } catch {
+      // A delete needs no room, so even a full store cannot leave an earlier connection as the latest.
+      state.delete(connectionKey(client.id))
+    }
+  }
+
+  /** Applies a client's latest connection to this broker. */
+  #follow(broker: Broker, clientHash: string): void {
+    const latest = this.#latest(clientHash)
+    if (latest === undefined || latest.broker === broker.id) return
+    const connected = broker.clients?.[latest.client]
+    if (connected === undefined) this.#cancelTimers(broker, latest.client)
+    // A partition or a wrong clock can make an earlier connection look like the latest.
+    else if (!connected.closed && this.hasExpired(latest.client)) this.#record(broker, connected)
+  }
+
+  /** aedes itself cancels a client's expiry and delayed will only if the client returns to the same broker. */
+  #cancelTimers(broker: Broker, client: string): void {
+    broker.clearSessionExpiry?.(client)
+    broker.clearDelayedWill?.(client)
+    this.#host.deleteWill(client)
+  }
+
+  #deleteOverdue(clientHash: string, expiredMark: string): void {
+    const latest = this.#latest(clientHash)
+    if (latest !== undefined && markKey(latest) === expiredMark) this.#host.deleteSession(latest.client)
   }
 
   #latest(clientHash: string): Connection | undefined {

@@ -43,11 +43,11 @@ export interface Client {
 export interface Broker {
   id: string
   on?(event: 'client' | 'clientDisconnect', listener: (client: never) => void): unknown
-  /** These cancel the timers that aedes 2 starts when an MQTT 5 client leaves. */
+  /** These cancel the timers that aedes 2 starts when an MQTT 5 client leaves. The types of aedes omit them. */
   clearSessionExpiry?(id: string): void
   clearDelayedWill?(id: string): void
   /** The connected clients, by ID. */
-  clients?: Record<string, Omit<Client, 'id'> & { publish(packet: Packet, done: () => void): void }>
+  clients?: Record<string, Client & { publish(packet: Packet, done: () => void): void }>
   /** The broker's emitter. It queues new messages while `current` is at least `concurrency`. */
   mq?: { current?: number; concurrency?: number }
   /** The time of each live broker's last heartbeat, by ID. */

@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream'
 import { type ClusterSource, untilSyncEnds } from '../../any-cluster.js'
 import { type Check, integer, knownOptions, object } from '../../common/check.js'
-import { attempt, codeOf, HearsayError } from '../../common/errors.js'
+import { codeOf, HearsayError } from '../../common/errors.js'
 import { TTL_MAX_MS } from '../../common/ttl.js'
 import { FirstUse } from '../../first-use.js'
 import type { Quota } from '../../namespace.js'
@@ -63,7 +63,8 @@ export interface PersistenceOptions {
   /**
    * TTL of a session after its client's last connection, in milliseconds, or `Infinity`. Default 30 days.
    *
-   * Expiry can be up to 25% late.
+   * Expiry can be up to 25% late. An MQTT 5 client can request a shorter TTL, which applies if its connection
+   * and that TTL together are shorter than `sessionMs`.
    */
   sessionMs?: number | undefined
   /**
@@ -120,8 +121,23 @@ function createParts(store: PacketStore, limits: SessionLimits & QueueLimits): P
     sessions.clientIdOf(clientHash),
   )
   const incoming = new IncomingMessages(store, limits.keepMs)
-  const [expiries, retained] = [new Expiries(store, limits), new RetainedMessages(store)]
-  return { store, sessions, expiries, queues, incoming, retained, wills: new Wills(store) }
+  const wills = new Wills(store)
+  const expiries = new Expiries(store, limits, {
+    hasSession: (id) => sessions.clientIdOf(hash(id)) !== undefined,
+    // It fails only on a stopped member, and every other broker deletes the session too.
+    deleteSession: (id) => void deleteSession({ incoming, queues, sessions }, id).catch(() => {}),
+    deleteWill: (id) => wills.delete(id, store.broker?.id),
+  })
+  return { store, sessions, expiries, queues, incoming, retained: new RetainedMessages(store), wills }
+}
+
+async function deleteSession(
+  parts: Pick<Parts, 'incoming' | 'queues' | 'sessions'>,
+  id: string,
+): Promise<void> {
+  parts.incoming.deleteAll(id)
+  parts.queues.removeAll(id)
+  await parts.sessions.removeAll(id)
 }
 
 /**
@@ -188,15 +204,7 @@ export class HearsayPersistence {
     const { store, sessions, expiries, queues, retained, wills } =
       this.#member.running ?? (await this.#member.use((parts) => parts))
     for (const part of [sessions, queues, retained, wills]) part.watch()
-    expiries.watch((clientHash) => {
-      const id = sessions.clientIdOf(clientHash)
-      // The session otherwise lasts for `sessionMs`.
-      if (id !== undefined) this.#deleteSession(id).catch(() => {})
-    })
-    broker.on?.('client', (client: Client) =>
-      attempt(() => expiries.recordConnection(client, sessions.clientIdOf(hash(client.id)) !== undefined)),
-    )
-    expiries.cancelTimersOfMovedClients(broker, (id) => wills.delete(id, broker.id))
+    expiries.watch(broker)
     const cancelDisconnect = onMemberStop(store.cluster, () => disconnectClients(broker))
     this.#destroyed.signal.addEventListener('abort', () => {
       cancelDisconnect()
@@ -222,18 +230,11 @@ export class HearsayPersistence {
 
   /**
    * Lists a client's subscriptions. aedes calls it when the client connects, so it also renews the session's
-   * TTL.
+   * TTL, or deletes a session that has expired.
    */
   async subscriptionsByClient({ id }: Client): Promise<Subscription[]> {
-    if (this.#parts.expiries.hasExpired(id)) await this.#deleteSession(id)
+    if (this.#parts.expiries.hasExpired(id)) await deleteSession(this.#parts, id)
     return this.#parts.sessions.resume(id)
-  }
-
-  async #deleteSession(id: string): Promise<void> {
-    const { incoming, queues, sessions } = this.#parts
-    incoming.deleteAll(id)
-    queues.removeAll(id)
-    await sessions.removeAll(id)
   }
 
   /** Lists the QoS 1 and 2 subscriptions that match a topic, with their clients. */
@@ -292,7 +293,7 @@ export class HearsayPersistence {
 
   /**
    * Streams the messages that are queued for a client, in order of arrival. Deletes those that match none of
-   * its granted subscriptions.
+   * its granted subscriptions. Streams none for a closed MQTT 5 connection, because aedes would delete them.
    */
   outgoingStream(client: Client): Readable {
     return streamOf(() => (isExpiring(client) ? [] : this.#parts.queues.resume(client)))
@@ -313,7 +314,7 @@ export class HearsayPersistence {
     this.#parts.incoming.delete(id, packet)
   }
 
-  /** Deletes all of a client's messages stored by `incomingStorePacket`. */
+  /** Deletes all of a client's messages stored by `incomingStorePacket`, unless its session may have moved. */
   async cleanIncoming(client: Client): Promise<void> {
     if (!isExpiring(client) || client.clean) this.#parts.incoming.deleteAll(client.id)
   }
