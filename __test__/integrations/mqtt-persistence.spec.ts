@@ -1,17 +1,20 @@
 import { once } from 'node:events'
+import { cp, mkdtemp, rm } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Aedes } from 'aedes'
 import test, { type ExecutionContext } from 'ava'
-import { connect, connectAsync, type MqttClient } from 'mqtt'
+import { connect, connectAsync, type IClientOptions, type MqttClient } from 'mqtt'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { HearsayPersistence } from '../../ts/integrations/mqtt/persistence.js'
 import { TopicTree } from '../../ts/integrations/mqtt/topic-tree.js'
 import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import { createSteadyCluster, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
-import { startBroker } from './mqtt-brokers.js'
+import { mqtt5Test, startBroker } from './mqtt-brokers.js'
 
 /** Starts a broker, and returns its port and persistence. */
 async function broker(t: ExecutionContext, cluster: Cluster): Promise<[number, HearsayPersistence]> {
@@ -208,6 +211,48 @@ test('a repeated SUBSCRIBE writes its session only if it changes a subscription'
   t.deepEqual([await isWritten(1), await isWritten(1), await isWritten(2)], [true, false, true])
   t.like(await persistence.subscriptionsByClient({ id: 'device' }), [{ qos: 2 }, { qos: 2 }])
 })
+
+/** Opens what `write-mqtt-fixture.ts` wrote with hearsay 0.3.0 and aedes 1.3, and resumes one of its sessions. */
+async function assertOpensFixture(t: ExecutionContext, id: string, options: IClientOptions): Promise<void> {
+  const path = await mkdtemp(join(tmpdir(), 'hearsay-mqtt-'))
+  t.teardown(() => rm(path, { recursive: true, force: true }))
+  await cp(new URL('../state/fixtures/647b9b280-mqtt', import.meta.url), path, { recursive: true })
+  await using cluster = await startSteadyMember({
+    name: 'a',
+    cluster: 'fixture',
+    storage: { path },
+    logger: {},
+  })
+  const { login, publish, queued, persistence } = await startBroker(t, cluster)
+  await publish('rooms/5', 'after the upgrade')
+  t.like(await queued(id), { 0: 'größe', 2: 'retained', 3: 'after the upgrade' })
+  const display = await login(id, options)
+  t.true(display.sessionPresent)
+  await until(async () => (await queued(id)).length === 0)
+  await publish('clock', 'noon', { qos: 0 })
+  await until(() => display.received.includes('noon'))
+  t.deepEqual(
+    // The client emits a QoS 2 message only at its release, so later ones overtake it.
+    display.packets.map(({ topic, payload, qos }) => [topic, payload, qos]).sort(),
+    [
+      ['clock', Buffer.from('noon'), 0],
+      ['rooms/1', Buffer.from('größe'), 1],
+      ['rooms/2', Buffer.from([0, 255, 7]), 2],
+      ['rooms/3', Buffer.from('retained'), 2],
+      ['rooms/5', Buffer.from('after the upgrade'), 1],
+    ],
+  )
+  t.like(await persistence.createRetainedStream('rooms/#').toArray(), [{ payload: Buffer.from('retained') }])
+  t.like(await persistence.streamWill().toArray(), [{ clientId: 'sensor', payload: Buffer.from('offline') }])
+  const release = { topic: '', payload: '', messageId: 9 }
+  t.like(await persistence.incomingGetPacket({ id: 'sensor' }, release), { payload: 'unreleased' })
+}
+
+test('the MQTT data that 0.3.0 stored opens whole', (t) => assertOpensFixture(t, 'old', {}))
+
+mqtt5Test('an MQTT 5 client resumes a session that 0.3.0 stored', (t) =>
+  assertOpensFixture(t, 'new', { protocolVersion: 5, properties: { sessionExpiryInterval: 600 } }),
+)
 
 test('TopicTree matches MQTT wildcards, and is empty after all removals', (t) => {
   const all = new TopicTree<{ topic: string; qos: number }>()
