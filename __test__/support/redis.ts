@@ -10,6 +10,7 @@ import { until } from './until.js'
 export const REDIS_SERVER: string | undefined = which('redis-server')
 
 export interface RedisServer extends AsyncDisposable {
+  port: number
   /** Creates Socket.IO's Redis adapter, with its own connections. */
   createAdapter(options: { key: string; requestsTimeout: number }): ServerOptions['adapter']
 }
@@ -35,6 +36,7 @@ export async function startRedis(): Promise<RedisServer> {
   const connect = () => new Redis(port, '127.0.0.1').setMaxListeners(0)
   const clients: { quit(): Promise<unknown> }[] = []
   return {
+    port,
     createAdapter(options) {
       const pair = [connect(), connect()]
       clients.push(...pair)

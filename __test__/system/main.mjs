@@ -6,6 +6,7 @@ await dispatch('test:system', import.meta.url, {
   scenes: ['./trials/scenes/main.ts', 'races of locks, claims and messages that random faults rarely cause'],
   deployed: ['./deployed/main.mjs', "the manual's listings, through a crash and a rolling update"],
   service: ['./deployed/service/main.ts', 'what users notice of deployments and failures, beside Redis'],
+  mqtt: ['./mqtt/main.ts', 'MQTT 5 sessions and wills on three brokers, beside the Redis persistence'],
   upgrade: ['./upgrade/main.mjs', 'a rolling upgrade from the older package in a directory'],
   restarts: ['./quorum/main.ts', 'restarts and failures that go worse than with an earlier package (Linux)'],
   starts: ['./starts/main.ts', 'every pair of the ways to start and restart members (Linux)'],
