@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream'
 import test from 'ava'
 import mqemitter from 'mqemitter'
 import { type Cluster, lazyCluster } from '../../ts/index.js'
@@ -19,6 +20,10 @@ const listen = (emitter: HearsayEmitter): Promise<void> =>
       (error?: Error) => (error ? reject(error) : resolve()),
     )
   })
+
+/** The queue of a mercurius subscription. */
+const createQueue = (): Readable & { close?: (() => void)[] } =>
+  new Readable({ objectMode: true, read() {} }).on('error', () => {})
 
 staggerTests()
 
@@ -92,10 +97,26 @@ test('a new listener gets an error once the member has stopped', async (t) => {
   for (const emitter of emitters) await t.throwsAsync(listen(emitter), STOPPED)
 })
 
-test('after lazyCluster has left, a new listener starts a member, but a broker does not', async (t) => {
+test('a mercurius subscription receives its topics until it closes, and fails when the member stops', async (t) => {
+  const cluster = await startSteadyMember()
+  const emitter = new HearsayEmitter(cluster)
+  const [open, closed] = [createQueue(), createQueue()]
+  for (const queue of [open, closed]) for (const topic of ['a', 'b']) await emitter.subscribe(topic, queue)
+  for (const close of closed.close ?? []) close()
+  for (const topic of ['a', 'b', 'c']) emitter.publish({ topic, payload: topic })
+  t.deepEqual([open.read(), open.read(), open.read(), closed.read()], ['a', 'b', null, null])
+  await cluster.leave()
+  await t.throwsAsync(open.toArray(), STOPPED)
+  t.false(closed.destroyed)
+  await t.throwsAsync(emitter.subscribe('a', createQueue()), STOPPED)
+})
+
+test('after lazyCluster has left, other listeners move to a new member, but a broker starts none', async (t) => {
   const lazy = lazyCluster({ bind: '127.0.0.1:0' })
   t.teardown(() => lazy.leave())
   const emitter = new HearsayEmitter(lazy, { name: 'other' })
+  const queue = createQueue()
+  await emitter.subscribe('news', queue)
   const { login, publish } = await startBroker(t, lazy)
   const client = await login('device', { will })
   await lazy.leave()
@@ -104,4 +125,6 @@ test('after lazyCluster has left, a new listener starts a member, but a broker d
   t.is(await currentMember(), undefined)
   await listen(emitter)
   t.not(await currentMember(), undefined)
+  emitter.publish({ topic: 'news', payload: 'moved' })
+  t.is(queue.read(), 'moved')
 })

@@ -5,6 +5,7 @@
  */
 
 import { randomUUID } from 'node:crypto'
+import type { Readable } from 'node:stream'
 import mqemitter, { type Message, type MQEmitter } from 'mqemitter'
 import { isRunning } from '../addon/natives.js'
 import type { ClusterSource } from '../any-cluster.js'
@@ -12,7 +13,7 @@ import { knownOptions } from '../common/check.js'
 import { attempt, stoppedError } from '../common/errors.js'
 import { isBuffer, isRecord, isString, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
-import type { FirstUse } from '../first-use.js'
+import { type FirstUse, starters } from '../first-use.js'
 import { limitReporterOf } from '../internals.js'
 import type { Sent } from '../messages/publisher.js'
 import type { Namespace } from '../namespace.js'
@@ -116,6 +117,10 @@ export class HearsayEmitter extends LocalEmitter {
   /** Sent with each message, so that this emitter can skip its own broadcasts. */
   readonly #id: string = randomUUID()
   readonly #separator: string
+  /** The queues of the open mercurius subscriptions. */
+  readonly #queues = new Set<Readable>()
+  /** Whether listeners move to a new member after a stop, as with `lazyCluster`. */
+  readonly #followsRestarts: boolean
   readonly #takeovers: Takeovers = new Takeovers(
     (announcement) =>
       attempt(() => this.#channel.running?.space.broadcast(TAKEOVERS_TOPIC, [this.#id, announcement])),
@@ -128,6 +133,7 @@ export class HearsayEmitter extends LocalEmitter {
     super({ ...emitterOptions, concurrency: numberOrDefault(emitterOptions.concurrency, 'concurrency', 0) })
     this.#separator = emitterOptions.separator ?? '/'
     this.#channel = channelOn(cluster, name)
+    this.#followsRestarts = starters.get(cluster)?.follow !== undefined
     this.#cleanups = [this.#channel.listen((channel) => this.#subscribe(channel), false)]
   }
 
@@ -144,20 +150,54 @@ export class HearsayEmitter extends LocalEmitter {
     return this
   }
 
+  /**
+   * Pushes the payloads of a topic to a GraphQL subscription. mercurius calls it if this emitter is its `pubsub`.
+   *
+   * The subscription fails with `ERR_HEARSAY_STOPPED` when the member stops, unless `lazyCluster` can replace it.
+   */
+  subscribe(topic: string, queue: Readable & { close?: unknown }): Promise<void> {
+    const listener = ({ payload }: Message, done: () => void): void => {
+      if (this.#queues.has(queue)) queue.push(payload)
+      done()
+    }
+    const unsubscribe = (): void => {
+      this.#queues.delete(queue)
+      this.removeListener(topic, listener)
+    }
+    // mercurius calls these functions when the subscription closes. One queue can have several topics.
+    queue.close = [queue.close ?? [], unsubscribe].flat()
+    this.#queues.add(queue)
+    return new Promise((resolve, reject) => {
+      this.on(topic, listener, (error?: Error) => (error ? reject(error) : resolve()))
+    })
+  }
+
+  /** The same as `emit`. mercurius calls it if this emitter is its `pubsub`. */
+  publish(message: Message, callback?: (error?: Error) => void): void {
+    this.emit(message, callback)
+  }
+
   get #isStopped(): boolean {
     const { opened } = this.#channel
     return opened !== undefined && !isRunning(opened.cluster)
   }
 
   /** An aedes broker cannot move to another member, so its last messages must not make `lazyCluster` start one. */
-  get #isBrokerStopped(): boolean {
-    return this.#takeovers.hasBroker && this.#isStopped
+  get #canRestart(): boolean {
+    return this.#followsRestarts && !this.#takeovers.hasBroker
   }
 
-  /** Rejects unless the cluster's source starts a new member, as `lazyCluster` does. */
   async #replaceMember(): Promise<void> {
-    if (!this.#isBrokerStopped) await this.#channel.use(() => {})
-    if (this.#isStopped) throw stoppedError()
+    if (!this.#canRestart) throw stoppedError()
+    await this.#channel.use(() => {})
+  }
+
+  /** Lets the clients of aedes and mercurius know that they must reconnect to another server. */
+  #handleStop(): void {
+    if (this.#canRestart) return
+    this.#takeovers.closeConnections()
+    for (const queue of this.#queues) queue.destroy(stoppedError())
+    this.#queues.clear()
   }
 
   #subscribe({ cluster, inbound }: Channel): () => void {
@@ -169,7 +209,7 @@ export class HearsayEmitter extends LocalEmitter {
       super.emit(message)
     }
     const cleanups = [
-      onMemberStop(cluster, () => this.#takeovers.closeConnections()),
+      onMemberStop(cluster, () => this.#handleStop()),
       inbound.subscribe(MESSAGES_TOPIC, isEnvelope, ([from, message], sender) => {
         if (from !== this.#id) receive(message, sender.from)
       }),
@@ -200,8 +240,8 @@ export class HearsayEmitter extends LocalEmitter {
   override emit(message: Message, callback: (error?: Error) => void = () => {}): void {
     const { running } = this.#channel
     if (this.closed || this.#hasTooManyLevels(message)) super.emit(message, callback)
-    else if (this.#isBrokerStopped) callback(stoppedError())
     else if (running !== undefined) this.#emit(running.space, message, callback)
+    else if (this.#isStopped && !this.#canRestart) callback(stoppedError())
     else this.#channel.use(({ space }) => this.#emit(space, message, callback)).catch(callback)
     // biome-ignore lint/correctness/noVoidTypeReturn: MQEmitter returns itself, although its types say `void`.
     return this as never
