@@ -186,7 +186,7 @@ test.serial('a write that reached all members is kept if the user moves on while
   const settings = { ...FAST, style: 'push', flush: true, hotRounds: 32, intervalMs: 2_000 } as const
   await playground.act({ type: 'configure', settings })
   const moves: Action[] = [
-    { ...WRITE, key: 'next' },
+    { ...WRITE, value: 'next' },
     { type: 'silence', member: 'm2' },
   ]
   await playground.act(WRITE)
@@ -195,12 +195,12 @@ test.serial('a write that reached all members is kept if the user moves on while
     await playground.act(move)
   }
   const kept = playground.view.gossip.byStyle
-  t.like(kept, [{ durationsMs: { length: 2 }, isFinished: false }])
+  t.like(kept, [{ durationsMs: { length: 2 }, isFinished: false, isEarlier: false }])
   // Neither the copies after the fault count, nor a write that has not reached all members.
   await until(() => playground.view.gossip.latest?.flights.some(({ isLost }) => isLost))
   await playground.act(WRITE)
   await playground.act({ type: 'configure', settings: { style: 'pull' } })
-  t.deepEqual(playground.view.gossip.byStyle, kept)
+  t.deepEqual(playground.view.gossip.byStyle, [{ ...kept[0], isEarlier: true }])
 })
 
 test.serial('a delete is recorded, and copies for a silenced member are lost', async (t) => {

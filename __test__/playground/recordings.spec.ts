@@ -1,7 +1,9 @@
-// How the playground reads packets: their roles in a spread, and the Merkle walk.
+// How the playground reads packets: their roles in a spread, the rise of phi, and the Merkle walk.
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import type { TapMessage } from '../../ts/native.js'
+import type { Fleet, Node } from '../../ts/playground/fleet.js'
+import { HeartbeatTracker } from '../../ts/playground/heartbeats.js'
 import type { Settings } from '../../ts/playground/model.js'
 import { RoleClassifier } from '../../ts/playground/roles.js'
 import { WalkTracker } from '../../ts/playground/walks.js'
@@ -78,6 +80,55 @@ test('only the acknowledgement of a datagram that carried the write belongs to i
   const ack = (route: string, number: number) =>
     classifier.classify(packet(route, [{ kind: 'relay_ack', relayNumbers: [number] }]))
   t.deepEqual([ack('ba', 5), ack('ba', 6), ack('ca', 5)], ['ack', undefined, undefined])
+})
+
+test('a packet is shared if it carries or names any other record', (t) => {
+  const classifier = new RoleClassifier(ID, { style: 'push-pull', flush: false })
+  const isShared = (...others: TapMessage[]) =>
+    classifier.hasOtherRecords(packet('ab', [{ kind: 'record', ids: [ID] }, ...others]))
+  t.false(isShared({ kind: 'heartbeat', heartbeat: 1 }, { kind: 'rumor_poll' }, { kind: 'ihave', ids: [ID] }))
+  t.true(isShared({ kind: 'batch', ids: [ID + 1] }))
+  t.true(isShared({ kind: 'ihave', ids: [ID, ID + 1] }))
+  t.true(isShared({ kind: 'record' }))
+})
+
+/** Silences `s`, whose last heartbeats reached `a` at 900 ms and `b` at 0 ms. */
+function silence() {
+  const phi = { a: 0, b: 0 }
+  const observer = (name: 'a' | 'b') =>
+    ({ name, cluster: { phi: () => phi[name], member: () => ({ liveness: 'alive' }) } }) as unknown as Node
+  const [a, b, silenced] = [observer('a'), observer('b'), { condition: 'silenced' }]
+  const fleet = { connected: [a, b], node: () => silenced } as unknown as Fleet
+  const tracker = new HeartbeatTracker(8)
+  for (const [route, at] of Object.entries({ sb: 0, sa: 900 }))
+    tracker.observe({ type: 'due', at, packet: packet(route, [{ kind: 'heartbeat', heartbeat: 1 }]) })
+  tracker.beginRise(fleet, 's', 0)
+  const sample = (at: number, values: Partial<typeof phi>): void => {
+    Object.assign(phi, values)
+    tracker.sample(fleet, at)
+  }
+  sample(1_000, {})
+  sample(1_100, { b: 3 })
+  return { tracker, b, silenced, sample, points: () => tracker.view('s', 0).rises[0]?.points.join(' ') }
+}
+
+test('a rise is that of the peer whose phi passes the threshold first', (t) => {
+  const { tracker, b, sample, points } = silence()
+  t.true(tracker.isRising)
+  sample(1_200, { a: 0.1, b: 9 })
+  tracker.addReported(b, 's', 20, 1_300)
+  t.is(points(), '1000,0 1100,3 1200,9')
+  t.false(tracker.isRising)
+})
+
+test('a suspicion between two samples completes a rise, unless the member was reconnected', (t) => {
+  for (const [condition, last] of Object.entries({ silenced: ' 1130,8.5', running: '' })) {
+    const { tracker, b, silenced, points } = silence()
+    silenced.condition = condition
+    tracker.addReported(b, 'other', 20, 1_120)
+    tracker.addReported(b, 's', 8.5, 1_130)
+    t.is(points(), `1000,0 1100,3${last}`)
+  }
 })
 
 test('a walk has the nodes that were compared, and the newer version of each key', (t) => {

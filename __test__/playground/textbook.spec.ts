@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { runInThisContext } from 'node:vm'
 import test from 'ava'
 import type { Cluster, ClusterOptions } from '../../ts/index.js'
-import { PRESETS, STYLES } from '../../ts/playground/model.js'
+import { COMPARED_STYLES, PRESETS, STYLES } from '../../ts/playground/model.js'
 import { INITIAL_SETTINGS, optionsOf } from '../../ts/playground/settings.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { collect, type Line } from '../support/http.js'
@@ -14,6 +14,12 @@ const TEXTBOOK: ClusterOptions = runInThisContext(`(${listing})`)
 
 test("the manual's textbook options are the playground's preset", (t) => {
   t.deepEqual(TEXTBOOK, optionsOf({ ...INITIAL_SETTINGS, ...PRESETS.textbook }))
+})
+
+test('a preset leaves no option of earlier settings', (t) => {
+  const earlier = { ...INITIAL_SETTINGS, ...COMPARED_STYLES.push, intervalMs: 1_000 }
+  for (const preset of Object.values(PRESETS))
+    t.deepEqual(optionsOf({ ...earlier, ...preset }), optionsOf({ ...INITIAL_SETTINGS, ...preset }))
 })
 
 test('the preset has pure rounds, which are long enough for the three messages of an exchange', (t) => {

@@ -12,6 +12,7 @@ import { servePlayground } from '../../ts/playground/server.js'
 import { STORIES } from '../../ts/playground/stories.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
 import { hearsay, start } from '../support/cli.js'
+import { contrastOf } from '../support/contrast.js'
 import { until } from '../support/until.js'
 
 const MARKUP = '<img src=x onerror="window.hurt=1">'
@@ -191,6 +192,33 @@ serial('the costs say when they are those of an earlier write, and Reset restore
   await page.locator('#panel-gossip .lead', { hasText: 'yellow' }).waitFor()
   t.regex(await row.innerText(), /3 B value, an earlier write/)
 
+  await playground.act({ type: 'configure', settings: { style: 'tree', hotRounds: 0 } })
+  await page.locator('#style-tree[aria-pressed=true]').waitFor()
+  t.regex(await row.innerText(), /3 B value, an earlier write/)
+  const tree = page.locator('.comparison:not(.costs) tr', { hasText: 'relay tree' })
+  const kept = () => playground.view.gossip.byStyle[0]?.durationsMs.length
+  for (const count of [1, 2]) {
+    // The gossip of the start can outlast a restart on a busy machine.
+    await until(() => playground.experiment.meter.idleMs >= SILENCE_MS)
+    await write(`${count}`)
+    await until(() => playground.view.gossip.latest?.isFinished && kept() === count)
+    await tree.filter(count === 1 ? { hasNotText: 'mean' } : { hasText: 'mean of 2:' }).waitFor()
+  }
+  t.deepEqual(
+    (await row.allInnerTexts()).map((text) => text.includes('earlier')),
+    [false, true],
+  )
+
+  // Pull keeps the sample keys hot for 32 rounds, so the summaries of this write name them too.
+  await playground.act({ type: 'configure', settings: { style: 'pull', hotRounds: 32 } })
+  await Promise.all([playground.act({ type: 'fill' }), write('shared')])
+  await page.getByText('These bytes include other gossip').waitFor()
+  await page.locator('#spread dd', { hasText: '3 of 3' }).waitFor()
+  t.is(await row.count(), 2)
+  const overflow = `document.querySelector('.costs').offsetWidth - document.querySelector('#spread').offsetWidth`
+  t.is(await page.evaluate(overflow), 0)
+  if (pictures) await page.screenshot({ path: `${pictures}/playground-shared.png`, fullPage: true })
+
   await playground.act({ type: 'story', id: 'modes' })
   const slow = page.getByLabel('Slow motion')
   await until(async () => !(await slow.isChecked()))
@@ -201,32 +229,28 @@ serial('the costs say when they are those of an earlier write, and Reset restore
 
 serial('a selected button has a contrast of at least 4.5 in both color schemes', async (t) => {
   const { page } = await open(t, 1)
-  const luminance = (color: string): number => {
-    const linear = (color.match(/\d+/g) ?? []).map((part) => ((Number(part) / 255 + 0.055) / 1.055) ** 2.4)
-    return sum([0.2126, 0.7152, 0.0722].map((weight, at) => weight * (linear[at] ?? Number.NaN)))
-  }
-  await page.locator('button[aria-pressed=true]').first().waitFor()
+  const button = page.locator('button[aria-pressed=true]').first()
   for (const colorScheme of ['light', 'dark'] as const) {
     await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' })
-    const colors = await page.evaluate<string[]>(`{
-      for (const animation of document.getAnimations()) animation.cancel()
-      const { color, backgroundColor } = getComputedStyle(document.querySelector('button[aria-pressed=true]'))
-      ;[color, backgroundColor]
-    }`)
-    const both = colors.map((color) => luminance(color) + 0.05)
-    t.true(Math.max(...both) / Math.min(...both) >= 4.5, `${colorScheme}: ${colors}`)
+    const ratio = await contrastOf(button)
+    t.true(ratio >= 4.5, `${colorScheme}: ${ratio}`)
   }
 })
 
 serial('on a phone, the tables of the replicas cut no word, and shorten only long values', async (t) => {
   const { page, playground } = await open(t, 2, PHONE)
   await page.getByRole('tab', { name: 'Replicas' }).click()
-  const check = async (name: string): Promise<void> => {
+  const check = async (name: string, expected = ['x'.repeat(60)]): Promise<void> => {
     const clipped = `[...document.querySelectorAll('html, #keys, .keys :is(th, td, code)')]
       .filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.textContent)`
     if (pictures) await page.screenshot({ path: `${pictures}/playground-${name}.png`, fullPage: true })
-    t.deepEqual([...new Set(await page.evaluate<string[]>(clipped))], ['x'.repeat(60)])
+    t.deepEqual([...new Set(await page.evaluate<string[]>(clipped))], expected)
   }
+  const long = 'twenty-one-characters'
+  await playground.act({ type: 'write', member: 'm1', key: 'temperature', value: long })
+  await page.locator('.keys').getByText(long).waitFor()
+  await check('short', [])
+  await playground.act({ type: 'reset' })
   await playground.act({ type: 'split' })
   for (const member of ['m1', 'm2'])
     for (const [key, value] of [
@@ -294,6 +318,63 @@ serial('after a short split, the tab Merkle says why it has no repair to show', 
   await page.locator('#trees').getByText('Gossip delivered the writes').waitFor()
   await until(() => playground.view.gossip.latest?.receipts.length === 2)
   t.like(playground.view.gossip.latest?.receipts, [{ member: 'm1' }, { member: 'm2', way: 'pushed' }])
+})
+
+serial('a long walk plays within a minute, and much faster without slow motion', async (t) => {
+  const { page, playground } = await open(t, 2, PHONE)
+  const counts = { digests: 0, differing: 0, listed: null, offered: 0, requested: 0, records: 0 }
+  const packets = Array(140).fill({ from: 'm1', to: 'm2', bytes: 9, isLost: false, kinds: [], ...counts })
+  const nodes = [{ level: 0, index: 0, step: 0 }]
+  const walk = { id: 1, requester: 'm1', responder: 'm2', packets, omitted: 0, nodes, keys: [], bytes: 9 }
+  Object.defineProperty(playground.experiment.walks, 'view', { value: walk })
+  await page.clock.install({ time: 0 })
+  await page.reload()
+  await page.getByRole('tab', { name: 'Merkle' }).click()
+  await page.locator('#walk li').nth(139).waitFor()
+  await page.clock.pauseAt(3_600_000)
+  const positionAfter = async (ms: number): Promise<number> => {
+    await page.clock.fastForward(ms)
+    return Number(await page.locator('#player').getAttribute('data-position'))
+  }
+  const replay = async (): Promise<void> => {
+    t.is(await positionAfter(60_000), 140)
+    await page.getByRole('button', { name: 'Replay' }).dispatchEvent('click')
+  }
+  await replay()
+  const slow = await positionAfter(2_000)
+  await replay()
+  await page.getByLabel('Slow motion').dispatchEvent('click')
+  const fast = await positionAfter(2_000)
+  t.true(slow > 0 && fast > 5 * slow, `${slow} and ${fast} steps`)
+})
+
+serial('Defaults restores all options, errors name their field, and phi rises to a death', async (t) => {
+  const { page, playground } = await open(t, 4, { reducedMotion: 'reduce' })
+  const initial = await page.locator('#options', { hasText: 'Cluster.start' }).textContent()
+  const settings = { ...COMPARED_STYLES.push, intervalMs: 100, heartbeatMs: 300, verdict: 'prompt' } as const
+  await playground.act({ type: 'configure', settings })
+  await page.locator('#options', { hasText: 'settleMs: 20000' }).waitFor({ state: 'attached' })
+
+  await playground.act({ type: 'select', member: 'm3' })
+  await page.getByRole('tab', { name: 'Failures' }).click()
+  await until(
+    () => playground.view.detection.intervals.length > 20 && playground.view.detection.views.alive === 3,
+  )
+  await playground.act({ type: 'silence', member: 'm3' })
+  await page.getByText('m3 looks dead to 3 of 3 peers').waitFor()
+  t.regex(await page.locator('#panel-detection .legend').innerText(), /^m3, no jitter: phi 8 after /)
+  if (pictures) await page.screenshot({ path: `${pictures}/playground-rise.png` })
+
+  await page.getByRole('button', { name: 'Defaults' }).click()
+  await page.locator('#preset-defaults[aria-pressed=true]').waitFor()
+  t.is(await page.locator('#options').textContent(), initial)
+  t.is(await page.getByLabel('Delay, ms').inputValue(), '20', 'the network is no option')
+
+  // Without timers, the error does not disappear.
+  await page.evaluate('window.setTimeout = () => 0')
+  await page.getByLabel('Round, ms').fill('7')
+  await page.keyboard.press('Enter')
+  t.is(await page.locator('#error:visible').innerText(), '“Round, ms” must be an integer in 50..5000, got 7')
 })
 
 serial('a double click acts once and shows no error, but adds two members', async (t) => {
@@ -464,7 +545,7 @@ test('the page writes a key, silences a member until it is dead, and splits and 
 
   await page.getByLabel('Fanout').fill('99')
   await page.keyboard.press('Enter')
-  await page.getByRole('alert').getByText('fanout must be an integer in 1..16, got 99').waitFor()
+  await page.getByRole('alert').getByText('“Fanout” must be an integer in 1..16, got 99').waitFor()
   await until(async () => (await page.getByLabel('Fanout').inputValue()) === '3')
   await press('Textbook')
   await page.locator('#preset-textbook[aria-pressed=true]').waitFor()

@@ -8,6 +8,8 @@ const WRITES_MAX = 5
 export class StyleComparison {
   /** The writes of a style have the same settings and cluster size. The latest is last. */
   readonly #spreads = new Map<Style, Spread[]>()
+  /** The `id` of the latest write in each style, disturbed or not. */
+  readonly #lastIds = new Map<Style, number>()
 
   get view(): StyleResult[] {
     return STYLES.flatMap((style) => {
@@ -18,8 +20,14 @@ export class StyleComparison {
       const durationsMs = spreads.map((spread) => spread.receipts.at(-1)?.atMs ?? 0)
       const costs = { valueBytes: bytesOf(value), bytes, bytesUntilAll, copies, isFinished }
       const arrivalsMs = receipts.map(({ atMs }) => atMs)
-      return { settings, members, lastId: latest.id, durationsMs, arrivalsMs, ...costs }
+      const isEarlier = latest.id !== this.#lastIds.get(style)
+      return { settings, members, isEarlier, durationsMs, arrivalsMs, ...costs }
     })
+  }
+
+  /** Notes a new write, which may never be recorded. */
+  begin({ id, settings }: Spread): void {
+    this.#lastIds.set(settings.style, id)
   }
 
   /**

@@ -116,7 +116,8 @@ export class Experiment {
     this.#dispatchPackets(at)
     this.heartbeats.sample(this.fleet, at)
     this.#spread?.sample(at)
-    if (this.#isComparable && this.#spread?.hasReachedAll) this.comparison.record(this.#spread.view)
+    const unshared = this.#isComparable ? this.#spread?.unshared : undefined
+    if (unshared !== undefined) this.comparison.record(unshared)
     this.walks.sampleRoots((name) => attempt(() => this.fleet.node(name).cluster.root()))
   }
 
@@ -145,6 +146,7 @@ export class Experiment {
     else state.set(key, value)
     this.#writes.set(key, { writer, value })
     this.#spread = new SpreadTracker({ key, value, writer: node, at }, fleet.running, this.#settings)
+    this.comparison.begin(this.#spread.view)
     this.#isComparable =
       !this.#excludesNextWrite && !fleet.isSplit && fleet.running.length === fleet.connected.length
     this.#excludesNextWrite = false
@@ -259,8 +261,11 @@ export class Experiment {
     const change = `${id} ${incarnation} ${status}`
     if (observer.condition !== 'running' || this.#reported.has(change)) return
     this.#reported.set(change, true)
-    if (status === 'suspect')
-      this.detection.addReported(name, attempt(() => observer.cluster.phi(name)) ?? null, now())
+    if (status === 'suspect') {
+      const phi = attempt(() => observer.cluster.phi(name)) ?? null
+      this.detection.addReported(name, phi, now())
+      this.heartbeats.addReported(observer, name, phi, now())
+    }
     if (status !== 'alive') this.detection.mark(name, { at: now(), kind: status })
     this.#note(status, `${name} ${text}, first seen by ${observer.name}`)
   }

@@ -6,14 +6,16 @@ import type { PacketEvent } from './wiretap.js'
 /** Maximum intervals that are kept for each member. */
 const INTERVALS_MAX = 600
 const RISES_MAX = 3
-const RISE_POINTS_MAX = 400
-/** A rise gets a new point when phi has grown by this much. */
+/** A rise gets a new point when phi has grown by this much, so the threshold limits its points. */
 const RISE_PHI_STEP = 0.05
 /** Keeps each point finite, because JSON has no infinity. */
 const RISE_PHI_MAX = 999
 /** An acknowledgement of an older heartbeat than this is taken to answer a one-off heartbeat. */
 const UNACKNOWLEDGED_MAX = 32
 
+type Points = Rise['points']
+
+const lastPhiOf = (points: Points): number => points.at(-1)?.[1] ?? Number.NEGATIVE_INFINITY
 const pair = (from: string, to: string): string => `${from} ${to}`
 const toHundredths = (value: number): number => Math.round(100 * value) / 100
 
@@ -32,7 +34,9 @@ export class HeartbeatTracker {
   readonly #lastArrival = new Map<string, number>()
   readonly #intervals = new Map<string, Heartbeats['intervals']>()
   readonly #rises: Rise[] = []
-  #rising: { rise: Rise; observer: Node } | undefined
+  /** The latest rise, with the curve of each peer that monitors its member. */
+  #followed: { rise: Rise; silenced: Node; curves: Map<Node, Points> } | undefined
+  #isRising = false
 
   constructor(threshold: number) {
     this.#threshold = threshold
@@ -40,7 +44,7 @@ export class HeartbeatTracker {
 
   /** Whether the phi of a silenced member is still being followed. */
   get isRising(): boolean {
-    return this.#rising !== undefined
+    return this.#isRising
   }
 
   /** The heartbeats of a member since the time `from`. */
@@ -68,30 +72,50 @@ export class HeartbeatTracker {
     if (intervals.length > INTERVALS_MAX) intervals.shift()
   }
 
-  /** Starts following the phi that one peer has for a member that was just silenced. */
+  /** Starts following the phi that each monitoring peer has for a member that was just silenced. */
   beginRise(fleet: Fleet, member: string, jitterMs: number): void {
-    const observer = fleet.connected.find(({ name, cluster }) => {
+    const observers = fleet.connected.filter(({ name, cluster }) => {
       return this.#lastArrival.has(pair(member, name)) && cluster.phi(member) !== null
     })
-    if (observer === undefined) return
+    this.#isRising = observers.length > 0
+    this.#followed = undefined
+    if (!this.#isRising) return
     const rise: Rise = { member, jitterMs, points: [] }
-    this.#rises.push(rise)
-    if (this.#rises.length > RISES_MAX) this.#rises.shift()
-    this.#rising = { rise, observer }
+    if (this.#rises.push(rise) > RISES_MAX) this.#rises.shift()
+    const curves = new Map(observers.map((observer): [Node, Points] => [observer, []]))
+    this.#followed = { rise, silenced: fleet.node(member), curves }
   }
 
-  /** Adds a point to the rise that is being followed, or stops following it. */
+  /** Adds a point to each peer's curve, until one has passed the threshold or none is measured any more. */
   sample(fleet: Fleet, at: number): void {
-    if (this.#rising === undefined) return
-    const { rise, observer } = this.#rising
-    const { member, points } = rise
-    const phi = measuredPhi(fleet, observer, member)
-    const lastPhi = points.at(-1)?.[1] ?? Number.NEGATIVE_INFINITY
-    if (phi === null || lastPhi > this.#threshold || points.length >= RISE_POINTS_MAX) {
-      this.#rising = undefined
-    } else if (phi >= lastPhi + RISE_PHI_STEP) {
-      const silentMs = at - (this.#lastArrival.get(pair(member, observer.name)) ?? at)
-      points.push([Math.round(silentMs), toHundredths(Math.min(RISE_PHI_MAX, phi))])
+    if (!this.#isRising || this.#followed === undefined) return
+    const { rise, curves } = this.#followed
+    let isMeasured = false
+    for (const observer of curves.keys()) {
+      const phi = measuredPhi(fleet, observer, rise.member)
+      if (phi !== null) this.#addPoint(observer, phi, at)
+      isMeasured ||= phi !== null
     }
+    this.#isRising = isMeasured && lastPhiOf(rise.points) < this.#threshold
+  }
+
+  /** Takes the phi of a suspicion's first observer, because a suspicion can follow the threshold between samples. */
+  addReported(observer: Node, member: string, phi: number | null, at: number): void {
+    if (this.#followed?.rise.member !== member || phi === null) return
+    const { rise, silenced } = this.#followed
+    const isOpen = silenced.condition === 'silenced' && lastPhiOf(rise.points) < this.#threshold
+    if (isOpen) this.#addPoint(observer, phi, at)
+  }
+
+  /** The rise shows the highest curve. A peer whose curve is lower hears of the suspicion before it has risen. */
+  #addPoint(observer: Node, phi: number, at: number): void {
+    const points = this.#followed?.curves.get(observer)
+    if (this.#followed === undefined || points === undefined) return
+    const { rise } = this.#followed
+    const shown = toHundredths(Math.min(RISE_PHI_MAX, phi))
+    if (shown < Math.min(lastPhiOf(points) + RISE_PHI_STEP, this.#threshold)) return
+    const silentMs = at - (this.#lastArrival.get(pair(rise.member, observer.name)) ?? at)
+    points.push([Math.round(silentMs), shown])
+    if (shown > lastPhiOf(rise.points)) rise.points = points
   }
 }

@@ -40,6 +40,9 @@ export interface Algorithms {
   heartbeatMs: number
   /** Whether a member is declared dead soon after the threshold, or only after probes and `patienceMs`. */
   verdict: 'patient' | 'prompt'
+  intervalMs: number
+  /** Anti-entropy leaves younger writes to gossip. */
+  settleMs: number
 }
 
 /** The injected faults. Each datagram is delayed by `delayMs`, plus a random part of `jitterMs`. */
@@ -49,11 +52,7 @@ export interface Network {
   lossPercent: number
 }
 
-export interface Settings extends Algorithms, Network {
-  intervalMs: number
-  /** Anti-entropy leaves younger writes to gossip. */
-  settleMs: number
-}
+export type Settings = Algorithms & Network
 
 /** Whether writes travel in gossip rounds. */
 export const hasRounds = ({ style }: Settings): boolean => style !== 'tree'
@@ -73,6 +72,7 @@ export const RANGES = {
   lossPercent: [0, 90],
 } as const
 
+/** Each preset has all algorithms, so that nothing of an earlier choice reaches the options. */
 export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Partial<Settings>>> = {
   defaults: {
     style: 'tree',
@@ -83,6 +83,9 @@ export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Part
     threshold: 8,
     heartbeatMs: 2_000,
     verdict: 'patient',
+    // Much longer than hearsay's default, so that rounds can be watched.
+    intervalMs: 400,
+    settleMs: 3_000,
   },
   textbook: {
     style: 'push-pull',
@@ -93,6 +96,7 @@ export const PRESETS: Readonly<Record<'defaults' | 'textbook', Algorithms & Part
     threshold: 8,
     heartbeatMs: 250,
     verdict: 'prompt',
+    settleMs: 3_000,
     // The papers assume that an exchange completes within its round.
     intervalMs: 400,
     delayMs: 20,
@@ -203,6 +207,8 @@ export interface Spread {
   bytesUntilAll: number
   /** The packets that carry the write in full. */
   copies: number
+  /** Whether any of these packets also carries or names another record, whose bytes then count too. */
+  isShared: boolean
   /** The time up to which the recording is complete. */
   recordedMs: number
   /** Whether all members have the write, and gossip about it has stopped. */
@@ -213,8 +219,8 @@ export interface Spread {
 export interface StyleResult {
   settings: Settings
   members: number
-  /** The `id` of the last of these writes. */
-  lastId: number
+  /** Whether a later write in this style is missing here, because it was disturbed or has not reached all members. */
+  isEarlier: boolean
   /**
    * How long each write took to reach all members. The other fields describe the last of them.
    *
@@ -227,7 +233,7 @@ export interface StyleResult {
   bytes: number
   bytesUntilAll: number
   copies: number
-  /** If not, `bytes` and `copies` are lower bounds: the write is still gossiped, or an action has interrupted it. */
+  /** If not, `bytes` and `copies` are lower bounds: the write is still gossiped, or was disturbed later. */
   isFinished: boolean
 }
 
@@ -292,7 +298,7 @@ export interface Detection {
   views: Record<Liveness, number>
 }
 
-/** How one peer's phi for a silenced member rose. */
+/** How phi rose for a silenced member, at the peer where it rose highest. */
 export interface Rise {
   member: string
   jitterMs: number

@@ -6,6 +6,10 @@ const STEP_PLAY_MS = 1_600
 /** The same after every member has the write. */
 const TAIL_PLAY_MS = 450
 const WALK_PLAY_MS = 2_600
+/** A walk with many packets shows each for less time, so that it takes at most this long. */
+const WALK_TOTAL_MAX_MS = 40_000
+/** A walk has no timeline of its own. Without slow motion, it plays this many times as fast. */
+const WALK_SPEEDUP = 8
 /** A step of the relay tree is one network delay and this much, for the members to forward the write. */
 const HOP_SLACK_MS = 20
 /** The packets of a walk are played one after the other, and each takes this long on the timeline. */
@@ -17,7 +21,9 @@ export interface Step {
   number: number
   fromMs: number
   toMs: number
+  /** How long it plays in slow motion, and how long without. */
   playMs: number
+  fastPlayMs: number
 }
 
 /** The length of a step: a gossip round, or about one hop. */
@@ -41,14 +47,15 @@ export function spreadSteps(spread: Spread): Step[] {
     .map((number) => {
       const fromMs = (number - 1) * stepMs
       const playMs = Math.max(stepMs, fromMs > reachedAllMs ? TAIL_PLAY_MS : STEP_PLAY_MS)
-      return { number, fromMs, toMs: number * stepMs, playMs }
+      return { number, fromMs, toMs: number * stepMs, playMs, fastPlayMs: stepMs }
     })
 }
 
 export function walkSteps({ packets }: Walk): Step[] {
+  const playMs = Math.min(WALK_PLAY_MS, WALK_TOTAL_MAX_MS / packets.length)
   return packets.map((_, at) => {
     const fromMs = at * WALK_STEP_MS
-    return { number: at + 1, fromMs, toMs: fromMs + WALK_STEP_MS, playMs: WALK_PLAY_MS }
+    return { number: at + 1, fromMs, toMs: fromMs + WALK_STEP_MS, playMs, fastPlayMs: playMs / WALK_SPEEDUP }
   })
 }
 

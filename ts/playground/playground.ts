@@ -7,6 +7,7 @@ import { rejection } from './fleet.js'
 import type { Action, ClusterAction, Settings, View } from './model.js'
 import { ActionQueue } from './queue.js'
 import { INITIAL_SETTINGS, optionsOf } from './settings.js'
+import { quietMsOf } from './spread.js'
 import { type Director, OPENING_ID, openingStory, STORIES, type Story } from './stories.js'
 
 /** How often the members are sampled. */
@@ -224,7 +225,7 @@ export class Playground {
       const deadline = performance.now() + SETTLE_MAX_MS
       while (
         restart === this.#latestRestart &&
-        this.#experiment.meter.idleMs < 2 * settings.delayMs + SAMPLE_INTERVAL_MS &&
+        this.#experiment.meter.idleMs < quietMsOf(settings) &&
         performance.now() < deadline &&
         !this.#isClosed
       )

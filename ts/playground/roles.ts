@@ -47,6 +47,11 @@ export class RoleClassifier {
     return hasPoll(packet) ? 'poll' : undefined
   }
 
+  /** Whether a packet carries or names any other record. The tap has no ID for the record of a member. */
+  hasOtherRecords({ messages }: Packet): boolean {
+    return messages.some(({ kind, ids }) => ids?.some((id) => id !== this.#id) ?? kind === 'record')
+  }
+
   /** Takes a packet that has arrived at a member that has the write. */
   noteArrival(packet: Packet): void {
     const { from, to } = packet

@@ -1,15 +1,12 @@
 import type { ClusterOptions } from '../options/options.js'
 import { canChooseFlush, PRESETS, type Settings } from './model.js'
 
-const DEFAULT_SETTLE_MS = 3_000
 /** In push-pull, a member stops spreading a rumor after this many contacts with peers that already had it. */
 const NEEDLESS_CONTACTS_MAX = 2
 
 /** hearsay's algorithms, with rounds and a network that are slow enough to watch. */
 export const INITIAL_SETTINGS: Settings = {
   ...PRESETS.defaults,
-  intervalMs: 400,
-  settleMs: DEFAULT_SETTLE_MS,
   delayMs: 250,
   jitterMs: 0,
   lossPercent: 0,
@@ -35,7 +32,7 @@ export function optionsOf(
   const { style, fanout, intervalMs, settleMs, model, threshold, heartbeatMs, verdict } = settings
   return {
     gossip: { style, fanout, intervalMs, ...flushOptionOf(settings), ...rumorOptionOf(settings) },
-    ...(settleMs === DEFAULT_SETTLE_MS ? {} : { antiEntropy: { settleMs } }),
+    ...(settleMs === PRESETS.defaults.settleMs ? {} : { antiEntropy: { settleMs } }),
     failureDetector: {
       model,
       threshold,

@@ -16,6 +16,10 @@ const FLIGHTS_MAX = 2_000
  */
 const QUIET_MS = { rounds: 300, tree: 1_500 }
 
+/** How long a cluster with these settings must send nothing, until its gossip has certainly stopped. */
+export const quietMsOf = (settings: Settings): number =>
+  QUIET_MS[hasRounds(settings) ? 'rounds' : 'tree'] + 2 * (settings.delayMs + settings.jitterMs)
+
 /** A write, or a delete if `value` is null. */
 export interface Write {
   key: string
@@ -58,12 +62,14 @@ export class SpreadTracker {
   #lastPacketMs = 0
   /** The bytes that the full recording has omitted while a member lacked the write. */
   #omittedUntilAll = 0
+  /** When the first packet that other gossip shares was sent, and the totals before it. */
+  #beforeSharing: (Pick<Spread, 'bytes' | 'copies'> & { sentMs: number }) | undefined
 
   /** Call this directly after the write. */
   constructor({ key, value, writer, at }: Write, members: readonly Node[], settings: Settings) {
     const totals = { bytes: 0, bytesUntilAll: 0, copies: 0, omitted: 0, recordedMs: 0, isFinished: false }
     const write = { id: ++lastId, key, value, writer: writer.name, settings, members: members.length }
-    this.view = { ...write, receipts: [], flights: [], ...totals }
+    this.view = { ...write, receipts: [], flights: [], isShared: false, ...totals }
     this.#startedAt = at
     this.#rumorId = rumorOf(writer.cluster, key)?.id ?? Number.NaN
     this.#writer = writer.cluster
@@ -74,6 +80,22 @@ export class SpreadTracker {
 
   get hasReachedAll(): boolean {
     return this.view.receipts.length === this.view.members
+  }
+
+  /**
+   * The figures of the write without other gossip. They stop at the first shared packet, and are undefined unless
+   * all members had the write by then.
+   */
+  get unshared(): Spread | undefined {
+    if (!this.hasReachedAll) return undefined
+    if (this.#beforeSharing === undefined) return this.view
+    const { sentMs, ...totals } = this.#beforeSharing
+    return sentMs > this.#reachedAllMs ? { ...this.view, ...totals, isFinished: false } : undefined
+  }
+
+  get #reachedAllMs(): number {
+    const { receipts, members } = this.view
+    return receipts[members - 1]?.atMs ?? Number.POSITIVE_INFINITY
   }
 
   /** Whether any member still gossips the write. */
@@ -107,18 +129,15 @@ export class SpreadTracker {
     }
     view.receipts = [...this.#replicas.values()].flatMap(receiptOf).sort((a, b) => a.atMs - b.atMs)
     view.bytesUntilAll = this.#bytesUntilAll()
-    const { settings } = view
-    const quietMs =
-      QUIET_MS[hasRounds(settings) ? 'rounds' : 'tree'] + 2 * (settings.delayMs + settings.jitterMs)
+    const quietMs = quietMsOf(view.settings)
     view.isFinished = this.hasReachedAll && !this.isHot && elapsedMs - this.#lastPacketMs > quietMs
     // The view stays the same while nothing happens, so that it is not sent again.
     view.recordedMs = Math.min(elapsedMs, spreadSteps(view).at(-1)?.toMs ?? 0)
   }
 
   #bytesUntilAll(): number {
-    const { flights, receipts, members } = this.view
-    const reachedAllMs = receipts[members - 1]?.atMs ?? Number.POSITIVE_INFINITY
-    const early = flights.filter(({ sentMs }) => sentMs <= reachedAllMs)
+    const reachedAllMs = this.#reachedAllMs
+    const early = this.view.flights.filter(({ sentMs }) => sentMs <= reachedAllMs)
     return early.reduce((sum, { bytes }) => sum + bytes, this.#omittedUntilAll)
   }
 
@@ -136,6 +155,10 @@ export class SpreadTracker {
     const { from, to, bytes, isLost } = packet
     const [sentMs, dueMs] = [this.#since(packet.sentAt), this.#since(packet.dueAt)]
     const flight: Flight = { from, to, role, sentMs, dueMs, bytes, isLost }
+    if (this.#roles.hasOtherRecords(packet)) {
+      this.#beforeSharing ??= { sentMs, bytes: view.bytes, copies: view.copies }
+      view.isShared = true
+    }
     view.bytes += bytes
     if (isWay(role)) view.copies++
     if (view.flights.length < FLIGHTS_MAX) view.flights.push(flight)

@@ -1,4 +1,4 @@
-import { canChooseFlush, hasRounds, type Spread, type Style, type StyleResult } from '../model.js'
+import { canChooseFlush, hasRounds, type Style, type StyleResult } from '../model.js'
 import { type Child, html, note, table } from './dom.js'
 import { duration, exactBytes, STYLE_LABELS } from './format.js'
 
@@ -25,15 +25,14 @@ function published({ settings, members }: StyleResult): Child {
 
 function measured({ settings, durationsMs }: StyleResult): Child {
   const mean = durationsMs.reduce((sum, ms) => sum + ms, 0) / durationsMs.length
-  const inRounds = (ms: number): string => (ms / settings.intervalMs).toFixed(1)
-  const [total, each] = hasRounds(settings)
-    ? [inRounds(mean), durationsMs.map(inRounds)]
-    : [duration(mean), []]
+  const format = (ms: number): string =>
+    hasRounds(settings) ? (ms / settings.intervalMs).toFixed(1) : duration(ms)
+  const each = durationsMs.map(format)
   return html(
     'span',
     {},
     each.length > 1 && html('small', { title: each.join(', ') }, `mean of ${each.length}:`),
-    html('b', {}, total),
+    html('b', {}, format(mean)),
   )
 }
 
@@ -46,17 +45,15 @@ function swatch({ settings }: StyleResult, detail: string): Child {
   )
 }
 
-/** `latest` is the write that the panel shows above the tables. */
-export function drawComparison(results: readonly StyleResult[], latest: Spread | null): Child[] {
+export function drawComparison(results: readonly StyleResult[]): Child[] {
   const rounds = results.map((result) => [
     swatch(result, `n = ${result.members}`),
     measured(result),
     published(result),
   ])
   const costs = results.map((result) => {
-    const { valueBytes, copies, bytes, bytesUntilAll, isFinished } = result
+    const { valueBytes, copies, bytes, bytesUntilAll, isFinished, isEarlier } = result
     const bound = isFinished ? '' : '≥ '
-    const isEarlier = result.settings.style === latest?.settings.style && result.lastId !== latest.id
     const name = swatch(result, `${exactBytes(valueBytes)} value${isEarlier ? ', an earlier write' : ''}`)
     return [name, bound + copies, exactBytes(bytesUntilAll), bound + exactBytes(bytes - bytesUntilAll)]
   })

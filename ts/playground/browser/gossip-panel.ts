@@ -62,7 +62,8 @@ export function drawPlayhead(atMs: number | null): void {
   })
 }
 
-function describe({ writer, key, value, settings, receipts, members, bytes, copies }: Spread): Child[] {
+function describe(spread: Spread): Child[] {
+  const { writer, key, value, settings, receipts, members, bytes, copies, isShared } = spread
   const what = html('code', {}, value === null ? key : assignment(key, value))
   const lastMs = receipts.at(-1)?.atMs ?? 0
   const action = `${writer} ${value === null ? 'deleted' : 'wrote'} `
@@ -76,6 +77,7 @@ function describe({ writer, key, value, settings, receipts, members, bytes, copi
       ['Copies sent', String(copies)],
       ['Bytes sent', exactBytes(bytes)],
     ),
+    isShared && note('These bytes include other gossip, which has shared the datagrams of this write.'),
   ]
 }
 
@@ -112,7 +114,7 @@ export function drawGossip({ latest, byStyle }: View['gossip']): void {
     byId('spread'),
     ...(latest === null ? [invitation] : describe(latest)),
     drawCurves(current === undefined ? others : [...others, current], current, isComparing ? 138 : 240),
-    ...(isComparing ? drawComparison(byStyle, latest) : []),
+    ...(isComparing ? drawComparison(byStyle) : []),
     ...(latest === null ? [] : drawPackets(latest)),
   )
 }

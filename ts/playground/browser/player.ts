@@ -62,10 +62,10 @@ export class Player {
   /** Plays for `elapsedMs` of real time, and skips the gaps between steps. */
   advance(elapsedMs: number, isSlow: boolean): void {
     let leftMs = this.isPlaying ? elapsedMs : 0
-    for (const { fromMs, toMs, playMs } of this.#steps) {
+    for (const { fromMs, toMs, playMs, fastPlayMs } of this.#steps) {
       if (toMs <= this.#atMs) continue
       if (leftMs <= 0 || fromMs >= this.#recordedMs) return
-      const rate = isSlow ? (toMs - fromMs) / playMs : 1
+      const rate = (toMs - fromMs) / (isSlow ? playMs : fastPlayMs)
       const startMs = Math.max(this.#atMs, fromMs)
       this.#atMs = Math.min(startMs + rate * leftMs, toMs, this.#recordedMs)
       if (this.#atMs < toMs) return

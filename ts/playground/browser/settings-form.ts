@@ -27,6 +27,14 @@ function read({ name, value }: Field): string | number | boolean {
   return name in RANGES && value !== '' ? Number(value) : value
 }
 
+/** Replaces the path of a setting in an error with the label of its field. */
+function withLabels(message: string): string {
+  return message.replace(/^settings\.(\w+)/, (path, name: string) => {
+    const label = fields().find((field) => field.name === name)?.parentElement?.firstChild?.textContent
+    return label ? `“${label.trim()}”` : path
+  })
+}
+
 /** The fields whose values were sent, and the number of requests without a response. */
 const sentFields = new Set<Field>()
 let pendingRequests = 0
@@ -37,7 +45,7 @@ let pendingRequests = 0
  */
 async function configure(settings: Partial<Settings>): Promise<void> {
   pendingRequests++
-  await send({ type: 'configure', settings })
+  await send({ type: 'configure', settings }, withLabels)
   if (--pendingRequests > 0) return
   for (const field of sentFields) show(field)
   sentFields.clear()

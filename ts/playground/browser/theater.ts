@@ -62,8 +62,7 @@ function currentScene(): Scene {
 function drawFrame(at: number): void {
   requestAnimationFrame(drawFrame)
   const player = activePlayer()
-  // A walk has no timeline of its own, so it always plays slowly.
-  player.advance(at - lastFrameAt, player === walkPlayer || isSlow())
+  player.advance(at - lastFrameAt, isSlow())
   lastFrameAt = at
   const frame = `${player.shownMs} ${player.isPlaying} ${player.isAtEnd}`
   if (cluster === undefined || frame === drawn) return
