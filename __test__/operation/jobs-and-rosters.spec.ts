@@ -182,12 +182,13 @@ test('a member without a roster shows its shares, a missing member, and whom a c
     const [roster] = listRosters(observer)
     return `${roster?.missing} ${roster?.change?.waitsFor}` === 'm3 m3'
   })
+  t.is(listRosters(observer)[0]?.removeCommand, 'hearsay ring --roster users --remove m3')
   const blocked = await run(['rosters', 'users'])
   t.regex(blocked.stderr, /^Restart each missing member.*: hearsay ring --roster users --remove m3\n$/)
   t.is((await run(['rosters', '--json'])).stderr, '')
   t.regex(
     blocked.stdout,
-    /NEXT SHARE.*\nm2 +1 +0\.0% +\d+\.\d% +joining +yes\nm3 .* active, filling +no\nMissing: m3\nA change is pending, and waits for m3 \(missing\)\.\n$/s,
+    /NEXT SHARE.*\nm2 +1 +0\.0% +\d+\.\d% +joining +yes\nm3 .* active +no\nMissing: m3\nA change is pending, and waits for m3 \(missing\)\.\n$/s,
   )
   t.deepEqual(
     seriesOf(observer, 'hearsay_roster_').filter((line) => !/share| 0$/.test(line)),
@@ -207,7 +208,9 @@ test('a member without a roster shows its shares, a missing member, and whom a c
 
   await b.roster('users').remove('m3', PATIENT)
   await until(() => listRosters(observer)[0]?.change === null)
-  t.like(listRosters(observer), [{ missing: [], members: [{ name: 'm1' }, { name: 'm2' }] }])
+  t.like(listRosters(observer), [
+    { missing: [], removeCommand: undefined, members: [{ name: 'm1' }, { name: 'm2' }] },
+  ])
 })
 
 test('malformed records hide no sound job or roster, and a scrape opens no namespace', async (t) => {
@@ -221,6 +224,7 @@ test('malformed records hide no sound job or roster, and a scrape opens no names
   for (const key of ['x', '\x0099\0good/1']) reserved(member, 'leaders').set(key, null)
   t.deepEqual(seriesOf(member, 'hearsay_job_keys'), ['hearsay_job_keys{space="",name="good"} 2'])
   t.deepEqual(seriesOf(member, 'hearsay_roster_missing'), ['hearsay_roster_missing_members{roster="good"} 1'])
+  t.is(listRosters(member)[0]?.removeCommand, undefined, 'the last member cannot be removed')
 
   await using fresh = await startSteadyMember({ logger: {} })
   const roomOf = (cluster: Cluster): number => {

@@ -121,7 +121,7 @@ groups:
           description: "A function fails or ignores its signal, or there is no quorum. To see the keys, run: hearsay jobs"
           runbook_url: https://hearsay-gossip.github.io/hearsay/reference/metrics.html#jobs-and-rosters
       - alert: HearsayJobVanished
-        # A job is known only through its live workers. If you have removed the job, this ends within an hour.
+        # A job has no series once its workers have left or been replaced. If you have removed the job, this ends within an hour.
         expr: >-
           max by (job, namespace, cluster, space, name) (last_over_time(hearsay_job_keys[1h])) > 0
           unless max by (job, namespace, cluster, space, name) (hearsay_job_workers) > 0

@@ -6,12 +6,15 @@ import { type Cell, table } from './text.js'
 
 function formatJobs(jobs: readonly JobSummary[], colour: boolean): string {
   const hasNamespaces = jobs.some(({ namespace }) => namespace !== undefined)
-  const rows = jobs.map(({ name, namespace = '', keys, unassigned, workers }): Cell[] => [
+  const rows = jobs.map(({ name, namespace = '', keys, unassigned, workers, deadWorkers = [] }): Cell[] => [
     plain(name),
     ...(hasNamespaces ? [plain(namespace)] : []),
     String(keys),
     [String(unassigned), unassigned > 0 ? 'bad' : 'good'],
-    workers.map((worker) => `${plain(worker.name)}=${worker.keys}`).join(' '),
+    [
+      ...workers.map((worker) => `${plain(worker.name)}=${worker.keys}`),
+      ...deadWorkers.map((worker) => `${plain(worker)}=dead`),
+    ].join(' '),
   ])
   return table(
     ['JOB', ...(hasNamespaces ? ['NAMESPACE'] : []), 'KEYS', 'UNASSIGNED', 'WORKERS'],
@@ -58,8 +61,8 @@ export const jobs: Command = {
   usage: '[NAME] [--namespace NAME] [--unassigned]',
   summary: 'lists the jobs of leadEach with the keys per worker, or all keys of one job',
   details: [
-    'Any member can answer, also one that runs no job. A job is listed while it has a live worker.',
-    'A key is unassigned while it moves, while its function waits for a retry or ignores its signal, and without a quorum. For the cause, run hearsay health on the workers.',
+    'Any member can answer, also one that runs no job. A job is listed while it has a worker that is live, or that hearsay health reports as dead.',
+    'A key is unassigned while it moves, while its function waits for a retry or ignores its signal, if only dead workers list it, and without a quorum. For the cause, run hearsay health on the workers.',
   ].join('\n'),
   options: {
     namespace: { value: 'NAME', help: 'the namespace of the job' },

@@ -1,6 +1,6 @@
 import { show } from '../common/check.js'
 import { plain } from '../common/plain.js'
-import { rosterCommand } from '../coordination/roster/command.js'
+import { removalCommand } from '../coordination/roster/command.js'
 import type { RosterSummary, SharingMember } from '../operation/operator/work-types.js'
 import { CommandFailed } from './args.js'
 import type { Command } from './command.js'
@@ -13,7 +13,7 @@ function memberRow({ name, zone, weight, share, nextShare, status, filling, live
     String(weight),
     percent(share),
     ...(nextShare === undefined ? [] : [percent(nextShare)]),
-    filling ? `${status}, filling` : status,
+    filling && live ? `${status}, filling` : status,
     live ? 'yes' : ['no', 'bad'],
   ]
 }
@@ -44,12 +44,11 @@ function formatRoster(roster: RosterSummary, colour: boolean): string {
 }
 
 /** Only members that have opened a roster report this remedy in their health, and `force-leave` does not change a roster. */
-function remedyForMissing({ name, members, missing: [first] }: RosterSummary): string {
-  if (first === undefined) return ''
-  // The last member cannot be removed.
-  const canRemove = members.filter(({ status }) => status !== 'leaving').length > 1
-  const removal = ` To remove a member that will not come back: ${rosterCommand(name, { remove: first })}`
-  return `Restart each missing member under its name.${canRemove ? removal : ''}\n`
+function remedyForMissing({ name, members, missing }: RosterSummary): string {
+  if (missing.length === 0) return ''
+  const command = removalCommand(name, members)
+  const removal = command === undefined ? '' : ` To remove a member that will not come back: ${command}`
+  return `Restart each missing member under its name.${removal}\n`
 }
 
 export const rosters: Command = {

@@ -3,8 +3,9 @@ import { show } from '../../common/check.js'
 import { messageOf } from '../../common/errors.js'
 import type { HealthProbe } from '../../internals.js'
 import { STUCK_AFTER_ABORT_MS } from '../leader-runs.js'
-import { rosterCommand } from './command.js'
+import { removalCommand, rosterCommand } from './command.js'
 import type { Roster } from './index.js'
+import { isMissing } from './members.js'
 
 /** Maximum members of one roster that a health problem names. */
 const LISTED_MEMBERS_MAX = 10
@@ -25,12 +26,11 @@ function listNames(names: readonly string[]): string {
 /** Finds the members that own data or are about to, but are not live. */
 export function findMissingMembers(opened: Opened): Found {
   const found = [...opened].flatMap(([name, roster]) => {
-    const remaining = roster.members().filter(({ status }) => status !== 'leaving')
-    const missing = remaining.filter(({ live }) => !live).map((member) => member.name)
-    if (missing[0] === undefined) return []
+    const members = roster.members()
+    const missing = members.filter(isMissing).map((member) => member.name)
+    if (missing.length === 0) return []
     const waits = roster.next === undefined ? '' : ', and its pending change waits'
-    // The last member cannot be removed.
-    const command = remaining.length > 1 ? rosterCommand(name, { remove: missing[0] }) : undefined
+    const command = removalCommand(name, members)
     return { text: `the roster ${show(name)} is missing ${listNames(missing)}${waits}`, missing, command }
   })
   if (found.length === 0) return undefined

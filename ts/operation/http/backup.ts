@@ -8,6 +8,7 @@ import { isAlone } from '../../common/member.js'
 import { plainJson } from '../../common/plain.js'
 import { after, epochMs, setImmediate } from '../../common/timers.js'
 import { writeBuffersOf } from '../../common/write-buffers.js'
+import { WORKERS_NAMESPACE } from '../../coordination/lead-each/index.js'
 import { internalsOf, limitReporterOf, seedCensusOf } from '../../internals.js'
 import type { NativeCluster } from '../../native.js'
 import { hostOf } from '../../state/state.js'
@@ -85,6 +86,9 @@ export function flushBuffers(cluster: object): string[] {
   })
 }
 
+/** The records of `leadEach` describe running processes, so a restore must not bring them back. */
+const isRestorable = ({ namespace }: BackupEntry): boolean => namespace !== `hearsay/${WORKERS_NAMESPACE}`
+
 /** Decodes one entry of a state snapshot from the addon, and splits the namespace off its key. */
 function readEntry(reader: Reader): BackupEntry {
   const [full, bytes, expiresAt] = [reader.text(), reader.bytes(), reader.number()]
@@ -156,7 +160,8 @@ export async function backup({ cluster, state, response }: RouteCall): Promise<v
       }
       const reader = new Reader(page)
       isLast = reader.flag()
-      const lines = Array.from({ length: reader.count() }, () => line(readEntry(reader)))
+      const entries = Array.from({ length: reader.count() }, () => readEntry(reader))
+      const lines = entries.filter(isRestorable).map(line)
       keys += lines.length
       await writeWithBackpressure(response, lines.join(''))
     }

@@ -9,7 +9,7 @@ import type { JobDetails, JobKey, JobName } from './work-types.js'
 /** Queries all members for the keys without a leader, because a former worker can still hold one. */
 async function queryUnassignedKeys(
   cluster: OperatedCluster,
-  { space, name, leaders }: JobCensus,
+  { space, name, leaders, namedKeys }: JobCensus,
   timeoutMs: number,
 ): Promise<JobKey[]> {
   const request = { ask: 'job', name, namespace: space } as const
@@ -17,7 +17,7 @@ async function queryUnassignedKeys(
   const holders = new Map(
     [...answers].flatMap(([member, { stopping }]) => stopping.map((key) => [key, member] as const)),
   )
-  return [...new Set([...answers.values()].flatMap(({ listed }) => listed))]
+  return [...namedKeys.union(new Set([...answers.values()].flatMap(({ listed }) => listed)))]
     .filter((key) => !leaders.has(key))
     .map((key) => {
       const stoppingOn = holders.get(key)
@@ -25,7 +25,7 @@ async function queryUnassignedKeys(
     })
 }
 
-/** Describes a job with all its keys. Resolves with undefined if the job has no live worker. */
+/** Describes a job with all its keys. Resolves with undefined if `listJobs` lacks it. */
 export async function describeJob(
   cluster: OperatedCluster,
   name: JobName,

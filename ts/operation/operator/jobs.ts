@@ -1,26 +1,43 @@
 // Describes the jobs of `leadEach` in this member's replica, for the live page, the command line and the metrics.
+import type { Member } from '../../common/member.js'
 import { compareNaturally } from '../../common/natural-order.js'
 import { type JobCensus, takeCensus } from '../../coordination/lead-each/census.js'
 import { WORKERS_NAMESPACE } from '../../coordination/lead-each/index.js'
 import { LEADERS_NAMESPACE } from '../../coordination/leaders.js'
 import { reservedStateOf } from '../../state/reserved.js'
 import type { OperatedCluster } from '../operated.js'
+import { unreplacedDeadMembers } from './dead-members.js'
 import type { JobName, JobSummary } from './work-types.js'
+
+/** The members for which `health()` reports `member-dead`. */
+function reportedDeadMembers(cluster: OperatedCluster): Member[] {
+  const dead = cluster.members({ liveness: 'dead' })
+  const reported = new Set(dead.length === 0 ? [] : unreplacedDeadMembers(cluster))
+  return dead.filter(({ name }) => reported.has(name))
+}
 
 function censusOf(cluster: OperatedCluster): JobCensus[] {
   return takeCensus({
     workers: reservedStateOf(cluster, WORKERS_NAMESPACE),
     leaders: reservedStateOf(cluster, LEADERS_NAMESPACE),
     liveMembers: cluster.members(),
+    deadMembers: reportedDeadMembers(cluster),
   })
 }
 
-/** Finds one job, if it has a live worker. Throws `ERR_HEARSAY_STOPPED`. */
+/** Finds one job, if {@link listJobs} has it. Throws `ERR_HEARSAY_STOPPED`. */
 export function findJob(cluster: OperatedCluster, { name, namespace = '' }: JobName): JobCensus | undefined {
   return censusOf(cluster).find((job) => job.name === name && job.space === namespace)
 }
 
-export function summarizeJob({ space, name, keyCount, members, leaders }: JobCensus): JobSummary {
+export function summarizeJob({
+  space,
+  name,
+  keyCount,
+  members,
+  deadMembers,
+  leaders,
+}: JobCensus): JobSummary {
   const counts = new Map([...members].map((member) => [member, 0]))
   for (const member of leaders.values()) counts.set(member, (counts.get(member) ?? 0) + 1)
   return {
@@ -29,10 +46,11 @@ export function summarizeJob({ space, name, keyCount, members, leaders }: JobCen
     keys: keyCount,
     unassigned: keyCount - leaders.size,
     workers: [...counts].sort(([a], [b]) => compareNaturally(a, b)).map(([name, keys]) => ({ name, keys })),
+    ...(deadMembers.size === 0 ? {} : { deadWorkers: [...deadMembers].sort(compareNaturally) }),
   }
 }
 
-/** Lists the jobs that have a live worker, in natural order. Throws `ERR_HEARSAY_STOPPED`. */
+/** Lists the jobs with a worker that is live or reported as dead, in natural order. Throws `ERR_HEARSAY_STOPPED`. */
 export function listJobs(cluster: OperatedCluster): JobSummary[] {
   return censusOf(cluster)
     .sort((a, b) => compareNaturally(a.space, b.space) || compareNaturally(a.name, b.name))

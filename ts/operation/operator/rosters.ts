@@ -3,6 +3,7 @@ import { attempt } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import { compareNaturally } from '../../common/natural-order.js'
 import { HashRing } from '../../coordination/ring/index.js'
+import { removalCommand } from '../../coordination/roster/command.js'
 import { isMissing, listRosterMembers } from '../../coordination/roster/members.js'
 import { isRosterRecord, type RosterEntry, type RosterRecord } from '../../coordination/roster/record.js'
 import { ROSTERS_NAMESPACE } from '../../coordination/roster/rosters.js'
@@ -44,7 +45,9 @@ function summarize(name: string, listed: RosterMember[], { version, current, nex
     }))
   const namesOf = (some: RosterMember[]): string[] => some.map((member) => member.name)
   const change = next === undefined ? null : { waitsFor: namesOf(members.filter(({ filling }) => filling)) }
-  return { name, version, members, missing: namesOf(members.filter(isMissing)), change }
+  const removeCommand = removalCommand(name, members)
+  const missing = namesOf(members.filter(isMissing))
+  return { name, version, members, missing, ...(removeCommand && { removeCommand }), change }
 }
 
 /**

@@ -14,6 +14,8 @@ export interface JobSummary extends JobName {
   readonly unassigned: number
   /** The number of keys that each worker leads, in natural order of the members' names. */
   readonly workers: readonly { readonly name: string; readonly keys: number }[]
+  /** The workers for which `health()` reports `member-dead`, if any. Their lists still count in `keys`. */
+  readonly deadWorkers?: readonly string[]
 }
 
 /** A key of a job, and the member that leads it. */
@@ -46,6 +48,8 @@ export interface RosterSummary {
   readonly members: readonly SharingMember[]
   /** The members that own data or are about to, but are not live. */
   readonly missing: readonly string[]
+  /** The command that removes the first missing member, unless that is the roster's last member. */
+  readonly removeCommand?: string
   /** The pending change. When it waits for no member's `fill`, it waits for a quorum to record its completion. */
   readonly change: { readonly waitsFor: readonly string[] } | null
 }
