@@ -16,6 +16,7 @@ import { reservedStateOf } from '../../ts/state/reserved.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
 import { hearsay } from '../support/cli.js'
+import { contrastOf } from '../support/contrast.js'
 import { gate } from '../support/gate.js'
 import { hasProxy, startProxy } from '../support/haproxy.js'
 import { untilSettled, withStorage } from '../support/roster.js'
@@ -113,6 +114,15 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
     shares.map(([name, share]) => `${name}${(100 * share).toFixed(share < 0.1 ? 1 : 0)}%`),
   )
   await picture('healthy')
+  for (const one of [page, pages['wide-dark']]) {
+    await one.evaluate(`for (const kind of ['', 'alive', 'suspect', 'dead', 'missing'])
+      document.body.append(element('b', { class: 'sample pill ' + kind }))`)
+    for (const sample of await one.locator('.sample').all()) {
+      const ratio = await contrastOf(sample)
+      t.true(ratio >= 4.5, `${await sample.getAttribute('class')}: ${ratio}`)
+    }
+    await one.evaluate(`for (const sample of document.querySelectorAll('.sample')) sample.remove()`)
+  }
 
   // By keyboard alone: to the members, open the first one's details, close them.
   await page.keyboard.press('Tab')
@@ -564,6 +574,16 @@ proxyTest(
     await page.getByText('A change is pending, and waits for m3.').waitFor()
     await page.getByText('cluster: 3 alive, 1 missing').waitFor()
     t.regex(await page.locator('.roster').innerText(), /Missing: m3\..*m2\s+joining\s+0\.0% → \d\d\.\d%/s)
+    t.is(await page.locator('.roster tr', { hasText: 'm3' }).locator('td').nth(1).innerText(), 'missing')
+    t.is(await pill(page, 'm3').innerText(), '✕ missing')
+    // This member has not opened the roster. Its problem is listed once, also when health has it too.
+    const commands = page.locator('#problems .command', { hasText: '--roster' })
+    const removal = [`hearsay ring --roster '${MARKUP}' --remove m3`]
+    t.deepEqual(await commands.allTextContents(), removal)
+    observer.roster(MARKUP)
+    const isReported = `state.health.problems.some(({ code }) => code === 'roster-member-missing')`
+    await until(() => page.evaluate<boolean>(`drawHealth(), ${isReported}`), { everyMs: 200 })
+    t.deepEqual(await commands.allTextContents(), removal)
     await page.locator('#problems', { hasText: `the job ${name} has keys without a worker` }).waitFor()
     await page.locator('.job .opens').click()
     await page.getByLabel('only without a worker').check()
@@ -575,9 +595,10 @@ proxyTest(
     await b.roster(MARKUP).remove('m3', PATIENT)
     await page.getByText('2 keys, all have a worker').waitFor()
     await page.getByText('cluster: all 3 alive').waitFor()
-    await until(async () => !/the job|the roster/.test(await page.locator('main').innerText()), {
+    await until(async () => !/the job|the roster/.test(await page.locator('#problems').innerText()), {
       everyMs: 200,
     })
+    t.is(await page.locator('.members .missing').count(), 0)
     t.is(await page.locator('img').count(), 0)
     t.deepEqual(failed, [])
     await server.close()
@@ -611,10 +632,14 @@ test('after a restart with default names, no page hides a death, until a replace
   await young.getByText(`${name} is missing, according to ${a.self.name}`).waitFor()
   await young.getByText('Only 2 of 3 members see each other.').waitFor()
   t.false(await young.evaluate('window.wasGreen'))
+  await young.locator('.members tr', { hasText: `${name}missing according to ${a.self.name}` }).waitFor()
+  t.is(await pill(young, name).innerText(), '✕ missing')
+  t.is(await pill(old, name).innerText(), '✕ dead')
   await checkWidths(t, young, 'restarted')
 
   await using _replacement = await start()
   for (const page of [old, young]) await page.getByText('cluster: all 3 alive').waitFor()
+  t.is(await young.locator('.members .missing').count(), 0)
 })
 
 test('the traffic includes messages, and the log explains each event in words', async (t) => {

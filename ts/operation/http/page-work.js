@@ -120,14 +120,17 @@ function createJobView({ name, namespace = '' }) {
 }
 
 /** @type {(view: JobView, job: JobSummary) => void} */
-function drawJob(view, { keys, unassigned, workers }) {
+function drawJob(view, { keys, unassigned, workers, deadWorkers = [] }) {
   const verdict = unassigned > 0 ? `${grouped(unassigned)} without a worker` : 'all have a worker'
   set(view.count, keys === 0 ? 'no keys' : `${grouped(keys)} ${keys === 1 ? 'key' : 'keys'}, ${verdict}`)
   view.count.className = unassigned > 0 ? 'bad' : ''
   /** @type {(worker: JobSummary['workers'][number]) => HTMLElement} */
   const chip = ({ name, keys }) =>
     element('span', { text: `${name}: ` }, element('b', { text: grouped(keys) }))
-  redraw(view.workers, workers, () => workers.map(chip))
+  /** @type {(name: string) => HTMLElement} */
+  const deadChip = (name) =>
+    element('span', { text: `${name}: ` }, element('b', { class: 'bad', text: 'dead' }))
+  redraw(view.workers, [workers, deadWorkers], () => [...workers.map(chip), ...deadWorkers.map(deadChip)])
 }
 
 /** @type {(key: JobKey) => HTMLElement} */
@@ -221,15 +224,19 @@ function createRosterView({ name }) {
   return { ...view, root: element('div', { class: 'roster' }, head, view.table) }
 }
 
+/** @type {(member: SharingMember) => string} */
+function rosterStatus({ status, filling, live }) {
+  if (live) return filling ? `${status}, filling` : status
+  return { active: 'missing', joining: 'joining, missing', leaving: 'leaving, not live' }[status]
+}
+
 /** @type {(member: SharingMember) => Cell[]} */
-function rosterRow({ name, status, filling, live, share, nextShare, zone, weight }) {
-  const text = [status, filling && 'filling', !live && (status === 'leaving' ? 'not live' : 'missing')]
-    .filter(Boolean)
-    .join(', ')
+function rosterRow(member) {
+  const { name, live, share, nextShare, zone, weight } = member
   const shares = nextShare === undefined ? percent(share) : `${percent(share)} → ${percent(nextShare)}`
   return [
     name,
-    { text, class: live ? 'short' : 'short bad' },
+    { text: rosterStatus(member), class: live ? 'short' : 'short bad' },
     short(shares),
     zone ?? '',
     short(String(weight)),
