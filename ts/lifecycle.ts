@@ -209,6 +209,7 @@ export class Lifecycle implements ComponentHost {
       this.#saveSelfAndMetrics()
       this.#lifetime.expectStop(timeoutMs)
       claiming.leave()
+      this.components.keptLists?.retire()
       locks.end(stoppedError())
       waiters.leave(stoppedError())
       joining.end()

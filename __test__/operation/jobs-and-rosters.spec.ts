@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import test from 'ava'
 import { attempt } from '../../ts/common/errors.js'
+import { KEPT_PREFIX } from '../../ts/coordination/lead-each/kept-lists.js'
 import type { Cluster, Held } from '../../ts/index.js'
 import { listJobs } from '../../ts/operation/operator/jobs.js'
 import { heldLocks } from '../../ts/operation/operator/locks.js'
@@ -137,6 +138,57 @@ test('a job whose workers get no lock is listed with all keys unassigned, as far
   const read = async (name: string) => (await ask(port, `/v1/jobs/${name}?timeoutMs=60000`)).json
   t.like(await read('short'), { list: keysOf(11).map((key) => ({ key, worker: null })), unnamed: 0 })
   t.like(await read('long'), { keys: 5, unassigned: 5, unnamed: 1 })
+})
+
+test('the keys of a dead worker count as unassigned, for as long as it is reported as dead', async (t) => {
+  await using tc = await createSteadyCluster(3, { logger: {}, ...DEFAULT_DETECTION })
+  await settleVoters(tc.clusters)
+  makeSteady(await tc.add())
+  const [observer, a, , doomed] = tc.clusters as [Cluster, ...Three]
+  const long = keysOf(80).map((key) => key.padEnd(240, '.'))
+  a.leadEach('feeds', ['a', 'both'], idle)
+  doomed.leadEach('feeds', ['removed'], idle).setKeys(['both', 'd'])
+  doomed.leadEach('long', long, idle)
+  doomed.leadEach('orders', keysOf(2), idle)
+  await doomed.leadEach('retired', keysOf(2), idle).stop()
+  await until(() => `${listJobs(observer).map(({ unassigned }) => unassigned)}` === '0,0,0')
+  await until(() => observer.root() === doomed.root())
+  t.false(listJobs(observer).some((job) => 'deadWorkers' in job))
+
+  await tc.kill(3)
+  await untilJobs(observer, 'feeds 3 1 m1=2', 'long 80 80 ', 'orders 2 2 ')
+  t.deepEqual(
+    seriesOf(observer, 'hearsay_job_').filter((line) => line.includes('"orders"')),
+    [
+      'hearsay_job_keys{space="",name="orders"} 2',
+      'hearsay_job_unassigned_keys{space="",name="orders"} 2',
+      'hearsay_job_workers{space="",name="orders"} 0',
+    ],
+  )
+  const run = await commandsOn(observer)
+  t.regex((await run(['jobs', '--unassigned', 'feeds'])).stdout, /m1=2 m3=dead\n\nKEY +WORKER\nd +none\n$/)
+  t.regex((await run(['jobs', 'long'])).stdout, /and 80 more without a worker, whose names are not known/)
+  const { port } = await observer.listen({ port: 0, allowBackup: true })
+  const backup = await ask(port, '/v1/backup', { method: 'POST' })
+  t.regex(backup.text, /"sha256"/)
+  t.notRegex(backup.text, /hearsay\/workers/)
+
+  await observer.forceLeave('m3')
+  await untilJobs(observer, 'feeds 2 0 m1=2')
+})
+
+test('a job whose workers have left is retired, and leaves no list behind', async (t) => {
+  await using tc = await createSteadyCluster(3, { logger: {} })
+  const [observer, a, b] = tc.clusters as Three
+  for (const worker of [a, b]) worker.leadEach('orders', keysOf(2), idle)
+  await untilJobs(observer, 'orders 2 0 m1=1,m2=1')
+  const lists = () => reserved(observer, 'workers').keys({ prefix: KEPT_PREFIX })
+  await until(() => lists().length === 2)
+  await a.shutdown({ ...PATIENT, delayMs: 0 })
+  await b.leave(PATIENT)
+  await untilJobs(observer)
+  await until(() => lists().length === 0)
+  t.deepEqual(seriesOf(observer, 'hearsay_job_'), [])
 })
 
 test("lock lists omit internal locks and the keys of jobs, but no lock of the application's", async (t) => {

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import ava, { type ExecutionContext } from 'ava'
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
 import { cache } from '../../ts/cache/index.js'
+import { formatUtc } from '../../ts/common/plain.js'
 import { WORKERS_NAMESPACE } from '../../ts/coordination/lead-each/index.js'
 import { ANNOUNCEMENT_PREFIX, digestOf, pack } from '../../ts/coordination/lead-each/records.js'
 import { LEADERS_NAMESPACE, Leaders } from '../../ts/coordination/leaders.js'
@@ -640,6 +641,44 @@ test('after a restart with default names, no page hides a death, until a replace
   await using _replacement = await start()
   for (const page of [old, young]) await page.getByText('cluster: all 3 alive').waitFor()
   t.is(await young.locator('.members .missing').count(), 0)
+})
+
+test('a job outlasts its killed worker, whose death is shown with a command, and in UTC', async (t) => {
+  await using own = await createSteadyCluster(3, { logger: {}, ...DEFAULT_DETECTION })
+  await settleVoters(own.clusters)
+  const worker = makeSteady(await own.add())
+  const observer = own.clusters[0] as Cluster
+  const job = worker.leadEach('orders', keysOf(3), idle)
+  await until(() => job.keys.length === 3 && observer.root() === worker.root())
+  const page = await newPage(t, { timezoneId: 'Asia/Kolkata' })
+  await page.goto((await observer.listen({ port: 0 })).url)
+  await page.getByText('3 keys, all have a worker').waitFor()
+
+  await own.kill(3)
+  await page.getByText('3 keys, 3 without a worker').waitFor()
+  await page.locator('.workers', { hasText: 'm3: dead' }).waitFor()
+  await page.locator('.job .opens').click()
+  await page.getByText('3 shown').waitFor()
+  t.deepEqual(
+    await page.locator('.job li').allTextContents(),
+    keysOf(3).map((key) => `${key}no worker`),
+  )
+  await page.locator('#problems', { hasText: 'Restart or replace its dead workers: m3.' }).waitFor()
+  const death = page.locator('#problems li', { hasText: /^m3 at .* has been dead since .* UTC/ })
+  t.deepEqual(await death.locator('.command').allTextContents(), ['hearsay force-leave --yes m3'])
+  const [goneAt, since] = await page.evaluate<[number, string]>(
+    `drawMembers(), [state.members.get('m3').goneAt, rows.get('m3').sub.textContent]`,
+  )
+  t.true(since.endsWith(`dead since ${formatUtc(goneAt)}`), since)
+  const time = page.locator('.log li', { hasText: 'm3 was declared dead' }).last().locator('time')
+  t.is(await time.innerText(), (await time.getAttribute('datetime'))?.slice(11, 19) ?? '')
+  await checkWidths(t, page, 'dead-worker')
+  // Neither prose about hearsay nor a member's name is a command.
+  const remedies = `[['Fix DNS. hearsay retries.'], ['Reconnect first: hearsay x may run.', 'hearsay x']]`
+  t.true(await page.evaluate(`${remedies}.every((one) => withCommand(...one).length === 1)`))
+
+  await observer.forceLeave('m3')
+  await page.locator('#jobs').waitFor({ state: 'hidden' })
 })
 
 test('the traffic includes messages, and the log explains each event in words', async (t) => {

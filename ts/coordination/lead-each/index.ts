@@ -4,7 +4,7 @@ import { HearsayError } from '../../common/errors.js'
 import { signal } from '../../common/wait.js'
 import { checkKey, type Held } from '../lock.js'
 import type { KeyBudget } from './key-budget.js'
-import { WorkerList } from './lists.js'
+import { type ListHost, WorkerList } from './lists.js'
 import { Worker, type WorkerHost } from './worker.js'
 
 /** @internal Name of the internal namespace of `leadEach`. */
@@ -29,7 +29,7 @@ export interface LeadEachOptions {
  * This member's part in `leadEach`. All keys and workers count the same, and a member that calls `leadEach` twice
  * with one name counts as two workers.
  *
- * Every member stores each worker's list, at 13 bytes per key. The division is one state value, so the lists of a
+ * Every member stores each worker's list twice, at about 26 bytes per key. The division is one state value, so the lists of a
  * job can have about 75,000 distinct keys by default. Beyond that, or on a worker that cannot join because the state
  * is full, `health()` reports `work-failing`.
  *
@@ -59,7 +59,7 @@ export interface LeadingEach extends AsyncDisposable {
 }
 
 /** @internal What `leadEach` needs of its cluster. */
-export interface LeadEachHost extends WorkerHost {
+export interface LeadEachHost extends WorkerHost, Pick<ListHost, 'keptLists'> {
   /** The option `limits.valueBytesMax`, if it is set. */
   valueBytesMax: number | undefined
   keyBudget: KeyBudget

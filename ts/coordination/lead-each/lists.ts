@@ -8,6 +8,7 @@ import { perProcess } from '../../common/per-process.js'
 import { isCount, isString, recordOf, type Shape } from '../../common/shapes.js'
 import { hostOf, type State } from '../../state/state.js'
 import { LEAD_SPACE, type Locks } from '../lock.js'
+import type { KeptLists } from './kept-lists.js'
 
 /** The prefix of the state keys of {@link ListRecord}s. The rest is like that of the other records of a job. */
 export const LIST_PREFIX = 'list\0'
@@ -28,6 +29,7 @@ export interface ListHost {
   locks: Locks
   /** The internal namespace with the records of all jobs. */
   namespace: { state: State }
+  keptLists: KeptLists
 }
 
 /** The current keys of each member's workers, by the member's locks and then by {@link lockPrefix}. */
@@ -49,12 +51,14 @@ export function listedKeys(locks: Locks, space: string, name: string): string[] 
 export class WorkerList {
   readonly #host: ListHost
   readonly #stateKey: string
+  readonly #keptKey: string
   readonly #lockPrefix: string
   readonly #jobs: Map<string, Map<WorkerList, ReadonlySet<string>>>
 
   constructor(host: ListHost, space: string, name: string) {
     this.#host = host
     this.#stateKey = `${LIST_PREFIX}${space}\0${name}/${randomUUID()}`
+    this.#keptKey = host.keptLists.createKey(space, name)
     this.#lockPrefix = lockPrefix(space, name)
     this.#jobs = getOrMake(lists, host.locks, () => new Map())
   }
@@ -65,6 +69,7 @@ export class WorkerList {
     const record: ListRecord = { member: this.#host.member, keys: keys.size }
     // A full state must not stop the worker. Operators then see the job only through its announcements.
     attempt(() => this.#host.namespace.state.set(this.#stateKey, record, { ephemeral: true }))
+    this.#host.keptLists.set(this.#keptKey, keys)
   }
 
   delete(): void {
@@ -72,6 +77,7 @@ export class WorkerList {
     if (!workers?.delete(this)) return
     // This fails only if the member has stopped, which removes the entry too.
     attempt(() => this.#host.namespace.state.delete(this.#stateKey))
+    this.#host.keptLists.delete(this.#keptKey)
     if (workers.size > 0) return
     this.#jobs.delete(this.#lockPrefix)
     this.#hideLocks(false)
