@@ -3,7 +3,7 @@ import { type AnyCluster, type ClusterSource, checkedCluster } from './any-clust
 import type { Cluster } from './cluster.js'
 import { warnOnce } from './common/check.js'
 import { bound } from './common/context.js'
-import { attempt, HearsayError, messageOf } from './common/errors.js'
+import { attempt, codeOf, HearsayError, messageOf } from './common/errors.js'
 import { getOrMake } from './common/maps.js'
 import { perProcess } from './common/per-process.js'
 import { after, type Timer } from './common/timers.js'
@@ -70,6 +70,8 @@ function createStarter<C extends Pick<Cluster, 'namespace'>>(
 interface ResourceListener<T> {
   attach(opened: T): () => void
   detach?: (() => void) | undefined
+  /** The member to which the listener was last attached. */
+  cluster?: object | undefined
   /** Whether adding this listener starts the cluster, instead of waiting for another caller to start it. */
   starts: boolean
 }
@@ -143,13 +145,19 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
   }
 
   /**
-   * Runs `work` like {@link use}, for a caller that cannot await the result. If the cluster is running,
-   * errors are thrown. If `work` has to wait for the cluster to start, errors become process warnings.
+   * Runs `work` like {@link use}, for a caller that cannot await the result. Errors are thrown, but become
+   * process warnings if `work` has to wait for the member to start, or if the member has stopped.
    */
   send(work: (opened: T) => void): void {
+    const warn = (error: unknown): void => warnOfFailure('a message was not sent to other servers', error)
     const { running } = this
-    if (running !== undefined) work(running)
-    else this.use(work).catch((error) => warnOfFailure('a message was not sent to other servers', error))
+    try {
+      if (running === undefined) this.use(work).catch(warn)
+      else work(running)
+    } catch (error) {
+      if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
+      warn(error)
+    }
   }
 
   /**
@@ -162,7 +170,7 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
       starts,
     }
     const isOpen = this.#isOpen
-    if (isOpen) listener.detach = attach(this.opened as T)
+    if (isOpen) Object.assign(listener, { cluster: this.#current?.cluster, detach: attach(this.opened as T) })
     this.#listeners.add(listener)
     // Move the listeners to each new member that starts. They make no calls of their own, so they would
     // otherwise stay attached to a member that has left.
@@ -208,10 +216,12 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
   }
 
   #openOnCluster(cluster: C): T {
-    if (this.#current?.cluster === cluster) return this.#current.opened
-    const opened = this.#openResource(cluster)
-    this.#current = { cluster, opened }
+    if (this.#current?.cluster !== cluster) this.#current = { cluster, opened: this.#openResource(cluster) }
+    const { opened } = this.#current
+    // The same member has new listeners if they were added after it stopped, and no other has replaced it.
     for (const listener of [...this.#listeners]) {
+      if (listener.cluster === cluster) continue
+      listener.cluster = cluster
       attempt(() => listener.detach?.())
       listener.detach = undefined
       try {

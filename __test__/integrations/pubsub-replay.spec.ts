@@ -94,6 +94,15 @@ test('createPubSub() of GraphQL Yoga receives events from all servers', async (t
   t.like(await ended, { value: null })
 })
 
+test('Yoga throws for an event that cannot be sent, unless the member has stopped', async (t) => {
+  await using cluster = await Cluster.start({ limits: { valueBytesMax: 1_000 } })
+  const pubSub = createPubSub({ eventTarget: eventTarget(cluster) })
+  t.throws(() => pubSub.publish('said', 'x'.repeat(2_000)), { code: 'ERR_HEARSAY_VALUE' })
+  await cluster.leave()
+  t.notThrows(() => pubSub.publish('said', 'x'))
+  await t.throwsAsync(pubSub.subscribe('said').next(), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
 test('eventTarget() supports once, signal and listener objects', async (t) => {
   await using tc = await createTestCluster(1)
   const target = eventTarget(tc.clusters[0] as Cluster)

@@ -7,9 +7,10 @@
 import { PubSubEngine } from 'graphql-subscriptions'
 import type { ClusterSource } from '../any-cluster.js'
 import { knownOptions, show } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
+import { HearsayError, stoppedError } from '../common/errors.js'
 import { checkVersion } from '../common/supported.js'
 import type { FirstUse } from '../first-use.js'
+import { type OnStop, stopsOf } from './common/stop.js'
 import { type Subscribers, subscribersOn } from './common/subscribers.js'
 
 checkVersion('graphql-subscriptions')
@@ -30,6 +31,44 @@ function rejectPattern(triggers: string | readonly string[], options: object | u
   if (!options || !('pattern' in options) || options.pattern !== true) return
   const text = `trigger patterns are not supported: subscribe to each trigger by its full name, got ${show(triggers)}`
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
+}
+
+/** Makes an iterator of graphql-subscriptions fail when the member stops. By itself it can only complete. */
+function failingAtStop<T>(iterator: Required<AsyncIterator<T>>, onStop: OnStop): AsyncIterableIterator<T> {
+  const pendingReads = new Set<(error: unknown) => void>()
+  let hasStopped = false
+  let cancelFailure: (() => void) | undefined
+  async function close(): Promise<IteratorReturnResult<undefined>> {
+    cancelFailure?.()
+    cancelFailure = () => {}
+    // It rejects if the subscription has failed, which `next` has reported.
+    await iterator.return().catch(() => {})
+    return { done: true, value: undefined }
+  }
+  function fail(): void {
+    hasStopped = true
+    for (const reject of pendingReads) reject(stoppedError())
+    void close()
+  }
+  return {
+    next() {
+      if (hasStopped) return Promise.reject(stoppedError())
+      // The host's iterator subscribes at its first read too.
+      cancelFailure ??= onStop(fail)
+      const { promise, resolve, reject } = Promise.withResolvers<IteratorResult<T>>()
+      pendingReads.add(reject)
+      iterator
+        .next()
+        .then(resolve, (error) => close().then(() => reject(error)))
+        .finally(() => pendingReads.delete(reject))
+      return promise
+    },
+    return: close,
+    throw: (error) => close().then(() => Promise.reject(error)),
+    [Symbol.asyncIterator]() {
+      return this
+    },
+  }
 }
 
 /** The payload type of a trigger: `unknown` unless the engine has event types. */
@@ -53,6 +92,7 @@ export class HearsayPubSub<
   Events extends { [event: string]: unknown } = Record<string, never>,
 > extends PubSubEngine {
   readonly #subscribers: FirstUse<Subscribers>
+  readonly #onStop: OnStop
   readonly #subscriptions = new Map<number, () => void>()
   #lastId = 0
 
@@ -63,6 +103,7 @@ export class HearsayPubSub<
       cluster,
       knownOptions(options, ['name']).name ?? 'graphql-subscriptions',
     )
+    this.#onStop = stopsOf(cluster)
   }
 
   /**
@@ -101,7 +142,8 @@ export class HearsayPubSub<
   /**
    * Iterates over the events of one or more triggers, for the `subscribe` function of a resolver.
    *
-   * @throws `ERR_HEARSAY_ARGUMENT` for the unsupported `pattern` option.
+   * @throws `ERR_HEARSAY_ARGUMENT` for the unsupported `pattern` option. The loop throws `ERR_HEARSAY_STOPPED` when
+   * the member stops.
    */
   override asyncIterableIterator<T>(
     triggers: string | readonly string[],
@@ -110,7 +152,8 @@ export class HearsayPubSub<
     rejectPattern(triggers, options)
     // graphql-subscriptions 2 calls this method `asyncIterator`.
     const { asyncIterableIterator, asyncIterator } = PubSubEngine.prototype as Engine
-    return (asyncIterableIterator ?? asyncIterator)?.call(this, triggers) as never
+    const iterator = (asyncIterableIterator ?? asyncIterator)?.call(this, triggers)
+    return failingAtStop(iterator as never, this.#onStop) as never
   }
 
   /**

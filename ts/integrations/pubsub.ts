@@ -7,6 +7,8 @@
 import type { ClusterSource } from '../any-cluster.js'
 import { offAbort, onAbort } from '../common/abort.js'
 import { knownOptions } from '../common/check.js'
+import { attempt, stoppedError } from '../common/errors.js'
+import { stopsOf } from './common/stop.js'
 import { subscribersOn } from './common/subscribers.js'
 
 export { type EventsOptions, HearsayEvents, type SubscribeOptions } from './pubsub/events.js'
@@ -20,16 +22,22 @@ export interface TargetOptions {
 
 /** The `eventTarget` option of GraphQL Yoga's `createPubSub`. */
 export interface ClusterEventTarget {
-  /** Listens for events from all servers. Supports the options `once` and `signal`. */
+  /**
+   * Listens for events from all servers. Supports the options `once` and `signal`.
+   *
+   * When the member stops, the listener gets a last event whose `detail` is a promise that rejects with
+   * `ERR_HEARSAY_STOPPED`. Yoga then fails the subscription with that error.
+   */
   // biome-ignore lint/suspicious/noExplicitAny: GraphQL Yoga has a separate type for each event
   addEventListener(type: string, listener: any, options?: any): void
   /** Removes a listener. */
   // biome-ignore lint/suspicious/noExplicitAny: as above
   removeEventListener(type: string, listener: any, options?: any): void
   /**
-   * Sends an event's `detail` to the listeners on all servers.
+   * Sends an event's `detail` to the listeners on all servers. After the member has stopped, it drops the event
+   * with a process warning.
    *
-   * @throws The errors of `cluster.broadcast`.
+   * @throws The other errors of `cluster.broadcast`.
    */
   // biome-ignore lint/suspicious/noExplicitAny: as above
   dispatchEvent(event: any): boolean
@@ -55,6 +63,7 @@ interface ListenerOptions {
  */
 export function eventTarget(cluster: ClusterSource, options: TargetOptions = {}): ClusterEventTarget {
   const subscribers = subscribersOn(cluster, knownOptions(options, ['name']).name ?? 'graphql-yoga')
+  const onStop = stopsOf(cluster)
   const types = new Map<string, Map<Listener, () => void>>()
   const remove = (type: string, listener: Listener): void => {
     const listeners = types.get(type)
@@ -76,8 +85,16 @@ export function eventTarget(cluster: ClusterSource, options: TargetOptions = {})
         else listener.handleEvent(event)
       }
       const unsubscribe = subscribers.listen((opened) => opened.add(type, receive))
+      const cancelFailure = onStop(() => {
+        // Yoga awaits each `detail`. An event target has no other way to fail a subscription.
+        const failure = Promise.reject(stoppedError())
+        failure.catch(() => {})
+        attempt(() => receive(failure))
+        stop()
+      })
       const end = (): void => {
         unsubscribe()
+        cancelFailure()
         offAbort(signal, stop)
       }
       types.set(type, listeners.set(listener, end))
