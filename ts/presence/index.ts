@@ -31,7 +31,8 @@ const openTrackers = perProcess(
 /**
  * Opens the cluster's presence tracker, which lists who is online in each room across all servers.
  *
- * Every server holds the complete lists in memory. The same cluster returns the same object.
+ * Every server holds the complete lists in memory. The same cluster returns the same object. After the member
+ * stops, the lists have only this server's people.
  *
  * @throws `ERR_HEARSAY_OPTION`, also if `limits.valueBytesMax` is below 64 KiB, or `ERR_HEARSAY_ARGUMENT` if it is
  * already open with a different `graceMs`.

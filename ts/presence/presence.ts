@@ -16,6 +16,7 @@ import { isAnything } from '../common/shapes.js'
 import { epochMs, type Timer } from '../common/timers.js'
 import { fallbacksOf, roundTripsOf } from '../internals.js'
 import { type PeerFeed, peerFeedOf } from '../members/peer-feed.js'
+import { onMemberStop } from '../members/stop.js'
 import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
@@ -120,7 +121,6 @@ export class ClusterPresence<M> implements Presence<M> {
   #resyncTimer: Timer | undefined
   /** Whether the initial download of all members' presence lists has finished or timed out. */
   #isReady = false
-  #hasStopped = false
 
   constructor(
     cluster: PresenceCluster,
@@ -152,6 +152,10 @@ export class ClusterPresence<M> implements Presence<M> {
     cluster.on('lagged', ({ source }) => {
       if (source !== 'watch')
         this.#resyncTimer ??= clock.after(RESYNC_DELAY_MS, () => this.#refetchAllLists())
+    })
+    // A stopped member gets no more updates, so it lists only its own people, as in a partition.
+    onMemberStop(cluster, () => {
+      for (const [name, run] of this.#instances) this.#handleGone(name, run)
     })
     this.ready = this.#fetchInitialLists()
     // Avoid an unhandled rejection if the member stops and the application never awaits `ready`.
@@ -198,8 +202,6 @@ export class ClusterPresence<M> implements Presence<M> {
    * person's metadata, unless `meta` is undefined.
    */
   change(entry: LocalPresence, more: number, meta: unknown): void {
-    // Applications close their sockets after the member has stopped, so ignore late calls.
-    if (this.#hasStopped) return
     const { room, id } = entry
     this.#rooms.willChange(room, id)
     if (meta !== undefined) {
@@ -237,7 +239,6 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#flushAt = Number.POSITIVE_INFINITY
     this.#publishedAt = this.#clock.now()
     this.#broadcastChanges()
-    if (this.#hasStopped) return
     this.#rooms.expire(this.#clock.now())
     for (const { watch, changes } of this.#rooms.takeChanges()) {
       try {
@@ -264,8 +265,7 @@ export class ClusterPresence<M> implements Presence<M> {
         }
         this.#space.broadcast('said', message.bytes())
       } catch (error) {
-        this.#hasStopped = codeOf(error) === 'ERR_HEARSAY_STOPPED'
-        if (this.#hasStopped) this.#unpublished.clear()
+        if (codeOf(error) === 'ERR_HEARSAY_STOPPED') this.#unpublished.clear()
         // Keep the unsent changes, so that the next flush retries them. The usual cause is backpressure.
         return
       }
