@@ -25,8 +25,8 @@ export interface LazyCluster<S extends SchemaShape = NoSchema> {
   /**
    * Leaves the cluster if the member has started. The next use starts a new member.
    *
-   * Subscriptions, open documents and instrumentation move to that member. An aedes broker and a NestJS
-   * server do not, so close them first.
+   * Clients are disconnected, and loops over subscriptions throw. Callbacks, open documents and instrumentation
+   * move to the new member. An aedes broker and a NestJS server do not, so close them first.
    */
   leave(): Promise<void>
 }

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import * as hocuspocus from '@hocuspocus/server'
 import test, { type ExecutionContext } from 'ava'
+import { createPubSub } from 'graphql-yoga'
 import { type Namespace, Server } from 'socket.io'
 import { cache } from '../../ts/cache/index.js'
 import { type Cluster, lazyCluster } from '../../ts/index.js'
@@ -13,11 +14,12 @@ import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { instrument } from '../../ts/integrations/opentelemetry.js'
-import { HearsayEvents } from '../../ts/integrations/pubsub.js'
+import { eventTarget, HearsayEvents } from '../../ts/integrations/pubsub.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { presence } from '../../ts/presence/index.js'
+import { ChatUser, chatServer } from '../support/socket-io.js'
 import { extendLeases, startSteadyMember } from '../support/steady.js'
 import { until } from '../support/until.js'
 
@@ -69,6 +71,42 @@ test.serial('subscribers and watchers keep receiving after the member is replace
   t.deepEqual(received.sort(), ['event', 'room/1', 'update item'])
   unwatch()
 })
+
+test.serial('GraphQL subscriptions fail with their member, and new ones start its replacement', async (t) => {
+  const [pubsub, yoga] = [new HearsayPubSub(lazy), createPubSub({ eventTarget: eventTarget(lazy) })]
+  const subscribe = () => [pubsub.asyncIterableIterator('topic'), yoga.subscribe('topic')]
+  async function receive(iterators: AsyncIterator<unknown>[]): Promise<void> {
+    const events = Promise.all(iterators.map(async (one) => (await one.next()).value))
+    await pubsub.publish('topic', 1)
+    yoga.publish('topic', 2)
+    t.deepEqual(await events, [1, 2])
+  }
+  const stopped = { code: 'ERR_HEARSAY_STOPPED' }
+  const waiting = subscribe()
+  await receive(waiting)
+  await Promise.all([...waiting.map((one) => t.throwsAsync(one.next(), stopped)), lazy.leave()])
+
+  // These have no pending read when their member stops.
+  const busy = subscribe()
+  await receive(busy)
+  await lazy.leave()
+  for (const one of busy) await t.throwsAsync(one.next(), stopped)
+})
+
+test.serial(
+  'a Socket.IO client is disconnected when its member leaves, but not from the replacement',
+  async (t) => {
+    const [here, there] = [await chatServer(t, lazy as never), await chatServer(t, peer)]
+    const old = await ChatUser.connect(t, here)
+    await lazy.leave()
+    await until(() => !old.socket.connected)
+    const user = await ChatUser.connect(t, here)
+    await until(async () => (await there.io.fetchSockets()).length === 1)
+    there.io.emit('mail', 1)
+    await until(() => user.mail.length > 0)
+    t.true(user.socket.connected)
+  },
+)
 
 test.serial('instrument() applies to a replacement member, unless it was stopped', async (t) => {
   const stop = instrument(lazy)

@@ -29,14 +29,16 @@ import { either, isBuffer, isRecord } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { after, performance, type Timer } from '../common/timers.js'
 import type { Held } from '../coordination/lock.js'
-import { FirstUse } from '../first-use.js'
+import type { FirstUse } from '../first-use.js'
 import { fallbacksOf, roundTripsOf } from '../internals.js'
 import type { Lagged } from '../members/events.js'
 import { peerFeedOf } from '../members/peer-feed.js'
-import { Inbound } from '../messages/inbound.js'
+import type { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
+import { type Channel, channelOn } from './common/channel.js'
 import { optionalTimeoutMs } from './common/host-number.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './common/parts.js'
+import { type OnStop, stopsOf } from './common/stop.js'
 import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
 import { type LocalCopies, localCopiesOf, type Receive } from './hocuspocus/copies.js'
@@ -63,6 +65,7 @@ const STORE_TIMEOUT_MS = 30_000
 /** The default of the option `timeoutMs` on a LAN. */
 const SYNC_TIMEOUT_MS = 1_000
 const LOCK_NAME_BYTES_MAX = 256
+const WEBSOCKET_GOING_AWAY = 1001
 /**
  * Maximum bytes of messages queued while a document loads from the database. Beyond it, the queue is applied
  * immediately.
@@ -167,7 +170,7 @@ function withPendingChangesHidden<T>({ store }: Document, call: () => T): T {
 export class HearsayDocuments implements Extension {
   /** Runs before the extensions that store documents. */
   priority = 1_000
-  readonly #member: FirstUse<AnyCluster>
+  readonly #channel: FirstUse<Channel>
   /**
    * This field and the next three are set once the member has started. Other hooks can rely on them, because
    * Hocuspocus calls `onLoadDocument` first, and that hook waits for the start.
@@ -177,6 +180,8 @@ export class HearsayDocuments implements Extension {
   #inbound!: Inbound
   #copies!: LocalCopies
   readonly #detach: () => void
+  readonly #onStop: OnStop
+  #cancelDisconnect: (() => void) | undefined
   readonly #module: HocuspocusModule
   readonly #isVersion3: boolean
   readonly #timeoutMs: number | undefined
@@ -196,14 +201,16 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Creates the extension. After the member stops, the server continues on its own.
+   * Creates the extension. After the member stops, it disconnects all editors, and the server still saves their
+   * documents.
    *
    * Pass `@hocuspocus/server` as your application imported it, because `import` and `require` load
    * incompatible copies of Yjs.
    */
   constructor(cluster: ClusterSource, module: HocuspocusModule, options: DocumentsOptions = {}) {
     const { name = 'hocuspocus', timeoutMs } = knownOptions(options, ['name', 'timeoutMs'])
-    this.#member = new FirstUse(cluster, (started) => started)
+    this.#channel = channelOn(cluster, name)
+    this.#onStop = stopsOf(cluster)
     if (typeof module?.MessageReceiver !== 'function') {
       const text = `the second argument must be the module: import * as hocuspocus from '@hocuspocus/server', got ${show(module)}`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
@@ -211,13 +218,13 @@ export class HearsayDocuments implements Extension {
     this.#module = module
     this.#isVersion3 = !('isTransactionOrigin' in module)
     this.#timeoutMs = optionalTimeoutMs(timeoutMs, 'timeoutMs')
-    this.#detach = this.#member.listen((started) => this.#attach(started, name), false)
+    this.#detach = this.#channel.listen((channel) => this.#attach(channel, name), false)
   }
 
-  #attach(cluster: AnyCluster, name: string): () => void {
+  #attach({ cluster, space, inbound }: Channel, name: string): () => void {
     this.#cluster = cluster
-    this.#space = cluster.namespace(name, { codec: values })
-    this.#inbound = new Inbound(this.#space)
+    this.#space = space
+    this.#inbound = inbound
     this.#copies = localCopiesOf(cluster, name)
     // Resubscribe the documents that were opened before `lazyCluster` replaced its member.
     for (const open of this.#openDocuments.values()) this.#subscribeToDocument(open)
@@ -247,7 +254,7 @@ export class HearsayDocuments implements Extension {
    */
   async onLoadDocument(load: onLoadDocumentPayload): Promise<void> {
     const { documentName: name, document, instance } = load
-    if (this.#member.running === undefined) await this.#member.use(() => {})
+    if (this.#channel.running === undefined) await this.#channel.use(() => {})
     this.#closeDocument(this.#openDocuments.get(name))
     const open: OpenDocument = {
       name,
@@ -267,7 +274,7 @@ export class HearsayDocuments implements Extension {
     this.#openDocuments.set(name, open)
     // Hocuspocus has no hook for a failed load.
     instance.loadingDocuments.get(name)?.catch(() => this.#closeDocument(open))
-    // This throws if the cluster has stopped; the server then continues on its own.
+    // This throws if the member has stopped. The document can still be edited directly, and saved.
     attempt(() => this.#subscribeToDocument(open))
     await this.#syncDocument(open)
   }
@@ -467,6 +474,16 @@ export class HearsayDocuments implements Extension {
     return this.#isVersion3 ? SKIP_STORE_ORIGIN_V3 : SKIP_STORE_ORIGIN
   }
 
+  /** Hocuspocus hook: disconnects the editors when the member stops, so that they reconnect to another server. */
+  async connected(): Promise<void> {
+    this.#cancelDisconnect?.()
+    this.#cancelDisconnect = this.#onStop(() => {
+      // `connection.close` would keep the WebSocket open, and the editor would not reconnect.
+      for (const { document } of this.#openDocuments.values())
+        for (const { webSocket } of document.getConnections()) webSocket.close(WEBSOCKET_GOING_AWAY)
+    })
+  }
+
   /** Hocuspocus hook: forwards `document.broadcastStateless` to other servers. */
   async beforeBroadcastStateless({
     documentName: name,
@@ -581,6 +598,7 @@ export class HearsayDocuments implements Extension {
   async onDestroy(): Promise<void> {
     for (const open of [...this.#openDocuments.values()]) this.#closeDocument(open)
     this.#detach()
+    this.#cancelDisconnect?.()
   }
 
   #newMessage(name: string): OutgoingMessage {

@@ -17,7 +17,6 @@ import type { AddressInfo } from 'node:net'
 import test from 'ava'
 import { type Namespace, Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
-import { installedVersion } from '../../../ts/common/supported.js'
 import { performance } from '../../../ts/common/timers.js'
 import type { Cluster } from '../../../ts/index.js'
 import { createAdapter } from '../../../ts/integrations/socket-io.js'
@@ -33,8 +32,6 @@ const EMITTER = 3
 const NAMESPACE = '/team-1'
 const PARENT = /^\/team-\d$/
 const PATIENCE_MS = 60_000
-/** In Socket.IO 4.6, the acknowledgement of a remote socket is always null, with any adapter. */
-const LOSES_REMOTE_ANSWERS = installedVersion(import.meta.url, 'socket.io')?.startsWith('4.6.')
 
 const ROOMS = ['a', 'a', 'b', 'b', 5, '5', '', 'zürich 1', '__proto__', 'x'.repeat(300)] as string[]
 
@@ -138,11 +135,7 @@ const METHODS = {
   'socket.data': ({ socket, event }: Context) => void Object.assign(socket?.data ?? {}, { event }),
   'socket.disconnect': ({ socket, flag }: Context) => void socket?.disconnect(flag),
   'fetched.emit': ({ fetched, args }: Context) => fetched?.emit(...args),
-  'fetched.emitWithAck': ({ fetched, args }: Context) =>
-    fetched
-      ?.timeout(PATIENCE_MS)
-      .emitWithAck(...args)
-      .then((answer) => (LOSES_REMOTE_ANSWERS ? null : answer)),
+  'fetched.emitWithAck': ({ fetched, args }: Context) => fetched?.timeout(PATIENCE_MS).emitWithAck(...args),
   'fetched.join': ({ fetched, rooms }: Context) => void fetched?.join(rooms),
   'fetched.leave': ({ fetched, rooms }: Context) => void fetched?.leave(rooms[0] ?? 'a'),
   'fetched.disconnect': ({ fetched, flag }: Context) => void fetched?.disconnect(flag),

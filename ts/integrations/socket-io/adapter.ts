@@ -11,12 +11,12 @@ import {
 } from 'socket.io-adapter'
 import { codeOf } from '../../common/errors.js'
 import { classifyFailure } from '../../common/peer-failure.js'
-import { after, performance, queueMicrotask, setImmediate, sleep } from '../../common/timers.js'
+import { after, performance, setImmediate, sleep } from '../../common/timers.js'
 import type { FirstUse } from '../../first-use.js'
 import { isTooLarge } from '../common/parts.js'
+import type { OnStop } from '../common/stop.js'
 import { isServing, matchesRegExpParent } from './adoption.js'
 import { Channel } from './channel.js'
-import { type ClosableIo, closeAdapterWithServer } from './closing.js'
 import type { Hub } from './hub.js'
 import { LocalClients, type LocalSocket } from './local-clients.js'
 import { type AdapterSettings, keepMsOf, type StateRecoveryOptions } from './options.js'
@@ -66,9 +66,9 @@ const SOCKET_STRIPPED_WARNING =
 /** The fields of a Socket.IO namespace that the adapter uses. */
 export interface SocketNamespace {
   name: string
-  sockets: Map<string, ServerSocket & LocalSocket>
+  sockets: Map<string, ServerSocket & LocalSocket & { conn: { close(): unknown } }>
   use(middleware: (socket: unknown, next: (error: Error) => void) => void): unknown
-  server: ClosableIo & { opts: { connectionStateRecovery?: StateRecoveryOptions } }
+  server: { opts: { connectionStateRecovery?: StateRecoveryOptions } }
 }
 
 /** A Socket.IO packet. The data of an event is its name and its arguments. */
@@ -100,12 +100,12 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #requestsTimeoutMs: number
   readonly #isEmitOnly: boolean
   readonly #cleanups: (() => void)[]
+  readonly #onStop: OnStop
   #stopRetrying: (() => void) | undefined
+  #cancelDisconnect: (() => void) | undefined
   #closing: Promise<void> | undefined
   isClosed = false
   #hasHadClients = false
-  /** Whether Socket.IO has called `init`, as it does from 4.8.2. */
-  #isInitialised = false
   readonly #warned = new Set<string>()
   /** A failed start fails all waiting messages with one error, which is reported once. */
   #lastError: unknown
@@ -114,10 +114,11 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** The last replayable packet that has left the outbox. */
   #lastSent = { number: 0, at: 0 }
 
-  constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, settings: AdapterSettings) {
+  constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, onStop: OnStop, settings: AdapterSettings) {
     const { emitOnly, heartbeatTimeoutMs, requestsTimeoutMs, recoveryBytesMax } = settings
     super(namespace)
     this.#hubs = hubs
+    this.#onStop = onStop
     this.#requestsTimeoutMs = requestsTimeoutMs
     this.#isEmitOnly = emitOnly
     if (emitOnly) namespace.use((_, next) => next(this.#rejectClient()))
@@ -137,10 +138,6 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       emitOnly ? 'none' : this.recovery ? 'all' : 'rooms',
     )
     this.#cleanups = [hubs.listen((hub) => this.#attachUnlessStopped(hub), false)]
-    queueMicrotask(() => {
-      if (!this.#isInitialised && !this.isClosing)
-        this.#cleanups.push(closeAdapterWithServer(namespace.server, this))
-    })
   }
 
   /** Returns the error for a client of an emit-only process. */
@@ -170,7 +167,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return recovery
   }
 
-  /** A client can open a dynamic namespace after the member has stopped. It then serves only local clients. */
+  /** A client or a late handler can open a namespace after the member has stopped, and could not catch an error. */
   #attachUnlessStopped(hub: Hub): () => void {
     try {
       return this.#attach(hub)
@@ -201,11 +198,6 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
   }
 
-  /** Called by Socket.IO. */
-  override init(): void {
-    this.#isInitialised = true
-  }
-
   /**
    * Called by Socket.IO when a client connects or joins rooms. It starts a lazy cluster, and keeps retrying a
    * failed start, because a client that only receives would never trigger another attempt.
@@ -220,9 +212,20 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const socket = (this.nsp as SocketNamespace).sockets.get(id)
     if (socket !== undefined) {
       this.#clients.add(socket)
+      if (rooms.has(id)) this.#disconnectAtStop()
       if (this.recovery?.connections.trailOf(id) === undefined) this.recovery?.connect(socket)
     }
     this.#clients.join(id, rooms)
+  }
+
+  /** Closes the transports when the member stops. Clients then reconnect, which they would not after `disconnect`. */
+  #disconnectAtStop(): void {
+    this.#cancelDisconnect?.()
+    const closeAll = (): void => {
+      for (const { conn } of (this.nsp as SocketNamespace).sockets.values()) conn.close()
+    }
+    // A process that exits right after its leave must not run `disconnect` handlers that use the stopped member.
+    this.#cancelDisconnect = this.#onStop(() => setImmediate(closeAll))
   }
 
   override delAll(id: string): void {
@@ -250,6 +253,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   async #close(): Promise<void> {
     this.#stopRetrying?.()
+    this.#cancelDisconnect?.()
     // The caller may stop the member next, which would cut off the answers to pending requests. Until the handover
     // has arrived, other servers, also new ones, must check with this one before they restore a session.
     if (this.#hubs.running !== undefined)
