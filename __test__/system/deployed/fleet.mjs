@@ -33,7 +33,7 @@ export const eventually = (what, probe, expected = true) =>
  * A scenario has `checks` (its summary), `files`, and `run(fleet)`. Optional: `packages` to install with `installFlags`,
  * `build` (arguments of node), `database` (its operations, or a function of the project's directory that returns them),
  * `launch(directory, name)` for another command than `server.mjs`, `status(server)` for a server without
- * agent.mjs, and `exitCode` after SIGTERM (one, or a list).
+ * agent.mjs, and `exitCode` after SIGTERM (one, or a list). A scenario that stops a server's member sets that server's `restarts`.
  */
 export class Fleet {
   /** The servers that the load balancer sends requests to, oldest first. */
@@ -66,8 +66,8 @@ export class Fleet {
       await Promise.all([this.#add(), this.#add()])
       await this.#converged()
       await this.scenario.run(this)
-      for (const { name, starts } of this.#all.filter(({ isDevelopment }) => !isDevelopment))
-        assert.equal(starts.count(), 1, `members that ${name} started`)
+      for (const { name, starts, restarts = 0 } of this.#all.filter(({ isDevelopment }) => !isDevelopment))
+        assert.equal(starts.count(), 1 + restarts, `members that ${name} started`)
       if (this.database) assert.ok(this.database.failures > 0, 'the database never failed')
     }
     await Promise.race([work(), failed]).finally(() => clearTimeout(timer))

@@ -11,7 +11,8 @@ const example = (file) => [file, readFileSync(join(ROOT, 'examples/next', file),
 const renderedAt = async (server) => Number(/price=(\d+)/.exec(await request(server.url))[1])
 
 export default {
-  checks: 'in a production build, a revalidation reaches all instances, also those that start later',
+  checks:
+    'in a production build, a revalidation reaches all instances, also those that start later or whose member stops',
   packages: ['next@16.5.2', 'react@19.3.1', 'react-dom@19.3.1'],
   files: {
     'next.config.mjs': listing('integrations/next.md', 'withHearsay'),
@@ -21,6 +22,11 @@ export default {
 export async function POST() {
   const cluster = await getCluster()
   return Response.json({ ready: cluster.health().ready, address: cluster.self.address, members: cluster.members().map((one) => one.address) })
+}`,
+    'app/shutdown/route.js': `import { getCluster } from 'hearsay/next'
+export async function POST() {
+  await (await getCluster()).shutdown({ delayMs: 500 })
+  return new Response()
 }`,
   },
   build: ['node_modules/next/dist/bin/next', 'build'],
@@ -42,9 +48,9 @@ export async function POST() {
       fleet.each((server) =>
         eventually(`a fresh page on ${server.name}`, async () => (await renderedAt(server)) >= revalidatedAt),
       )
-    const revalidate = async () => {
+    const revalidate = async (server = fleet.pick()) => {
       revalidatedAt = Date.now()
-      await post(`${fleet.pick().url}/revalidate`)
+      await post(`${server.url}/revalidate`)
       await allAreFresh()
     }
     // Nothing is revalidated while a replacement starts, so it has to learn of the tag from the others.
@@ -53,5 +59,16 @@ export async function POST() {
       await allAreFresh()
       if (isComplete) await revalidate()
     })
+
+    // The instance keeps serving while its member shuts down, and then starts another.
+    const [stopping, other] = fleet.servers
+    for (const revalidating of [other, stopping]) {
+      let hasStopped = false
+      const stopped = post(`${stopping.url}/shutdown`).finally(() => (hasStopped = true))
+      while (!hasStopped) await Promise.all([renderedAt(stopping), post(`${stopping.url}/revalidate`)])
+      await Promise.all([stopped, renderedAt(stopping)])
+      await revalidate(revalidating)
+      stopping.restarts = (stopping.restarts ?? 0) + 1
+    }
   },
 }
