@@ -48,6 +48,7 @@ const EDGE_CASES = [
   'integrations/differential/socket-io-handlers',
   'integrations/differential/subscribers',
   'integrations/differential/ttls',
+  'integrations/member-phases',
   'integrations/mqtt-limits',
   'integrations/next-tags',
   'integrations/pubsub-replay',
