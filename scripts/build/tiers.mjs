@@ -50,6 +50,7 @@ const EDGE_CASES = [
   'integrations/differential/ttls',
   'integrations/member-phases',
   'integrations/mqtt-limits',
+  'integrations/mqtt-stop',
   'integrations/next-tags',
   'integrations/pubsub-replay',
   'integrations/rate-limit-deploy',
