@@ -84,7 +84,7 @@ export const HOST_TESTS = {
   '@nestjs/cache-manager': { scenarios: ['cache'] },
   unstorage: { specs: ['unstorage'], comparisons: ['storages'], scenarios: ['unstorage'] },
   nitropack: { scenarios: ['nitro'] },
-  aedes: { specs: ['mqtt-persistence', 'mqtt-limits'], scenarios: ['mqtt'] },
+  aedes: { specs: ['mqtt-persistence', 'mqtt-limits', 'mqtt-stop', 'mqtt5'], scenarios: ['mqtt'] },
   mercurius: { scenarios: ['mercurius'] },
   'graphql-yoga': { specs: ['pubsub-replay'], comparisons: ['emitters'], scenarios: ['pubsub'] },
   '@trpc/server': { scenarios: ['pubsub'] },
