@@ -9,8 +9,8 @@ const OUT = 'docs/.vitepress/cache/reference'
 
 /** The import path of the entry point that typedoc has named after its file. */
 function importPath(module) {
-  const types = [`./dist/${module}.d.ts`, `./dist/${module}/index.d.ts`]
-  const [path] = Object.entries(manifest.exports).find(([, entry]) => types.includes(entry.import?.types))
+  const files = [`./dist/${module}.js`, `./dist/${module}/index.js`]
+  const [path] = Object.entries(manifest.exports).find(([, entry]) => files.includes(entry.import))
   return posix.join(manifest.name, path)
 }
 

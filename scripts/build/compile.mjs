@@ -14,7 +14,7 @@ const DIST = join(ROOT, 'dist')
 const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
 /** The entries as paths below `ts` and `dist` without extensions, such as `index` or `integrations/mqemitter`. */
 const entries = Object.values(manifest.exports)
-  .map((entry) => entry.require?.default)
+  .map((entry) => entry.require)
   .filter((path) => path !== undefined)
   .map((path) => path.replace(/^\.\/dist\/|\.cjs$/g, ''))
 
