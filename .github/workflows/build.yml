@@ -21,8 +21,8 @@ jobs:
           - { suffix: linux-arm64-gnu, target: aarch64-unknown-linux-gnu, os: ubuntu-24.04, glibc: .2.17, zig: true }
           - { suffix: linux-x64-musl, target: x86_64-unknown-linux-musl, os: ubuntu-24.04, zig: true }
           - { suffix: linux-arm64-musl, target: aarch64-unknown-linux-musl, os: ubuntu-24.04, zig: true }
-          - { suffix: darwin-x64, target: x86_64-apple-darwin, os: macos-15 }
-          - { suffix: darwin-arm64, target: aarch64-apple-darwin, os: macos-15 }
+          - { suffix: darwin-x64, target: x86_64-apple-darwin, os: macos-26 }
+          - { suffix: darwin-arm64, target: aarch64-apple-darwin, os: macos-26 }
           - { suffix: win32-x64-msvc, target: x86_64-pc-windows-msvc, os: windows-2025 }
           - { suffix: win32-arm64-msvc, target: aarch64-pc-windows-msvc, os: windows-11-arm }
     runs-on: ${{ matrix.os }}

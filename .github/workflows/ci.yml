@@ -67,7 +67,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-24.04, macos-15, windows-2025]
+        os: [ubuntu-24.04, macos-26, windows-2025]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 120
     steps:
@@ -90,10 +90,10 @@ jobs:
         node: [26]
         include:
           - { suffix: linux-x64-gnu, os: ubuntu-24.04 }
-          - { suffix: darwin-arm64, os: macos-15 }
+          - { suffix: darwin-arm64, os: macos-26 }
           - { suffix: win32-x64-msvc, os: windows-2025 }
           - { suffix: linux-arm64-gnu, os: ubuntu-24.04-arm, node: 26 }
-          - { suffix: darwin-x64, os: macos-15-intel, node: 26 }
+          - { suffix: darwin-x64, os: macos-26-intel, node: 26 }
           - { suffix: win32-arm64-msvc, os: windows-11-arm, node: 26 }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 90
