@@ -82,7 +82,7 @@ function example(name) {
   return Object.fromEntries(paths.map((path) => [path.slice(folder.length + 1), readFileSync(path, 'utf8')]))
 }
 
-const NEXT = ['next@16.5.2', 'react@19', 'react-dom@19']
+const NEXT = ['next@16.5.3', 'react@19', 'react-dom@19']
 const NEXT_BUILD = { line: ['next', 'build'], env: { NEXT_TELEMETRY_DISABLED: '1' } }
 
 const NEXT_ROW = 'Next.js 16'
@@ -137,10 +137,42 @@ const PRESERVE = ['preserve', 'bundler', 'a.ts']
 /** TypeScript 7 has no `node10`. */
 const COMMONJS = ['commonjs', 'bundler', 'a.ts']
 
-const TEST_RUNNERS = 'Jest 30, ts-jest, Vitest 3'
+const TEST_RUNNERS = 'Jest 30, ts-jest, Vitest 3 to 5'
 const UNCONFIGURED = 'tsx, Vite `build --ssr`'
 const WEBPACK_ROW = "webpack 5, `target: 'node'`"
+const ROLLUP_ROW = 'Rollup 4 and 5'
 const webpack = ['webpack', '--mode', 'production', '--target', 'node', '--entry', './a.mjs']
+
+const vitest = (version) => ({
+  row: TEST_RUNNERS,
+  packages: [`vitest@${version}`],
+  files: { 'a.test.mjs': `import { expect, test } from 'vitest'\n${byImport}${TEST}` },
+  runs: ['forks', 'threads', 'vmThreads', 'vmForks'].map((pool) => ({
+    line: ['vitest', 'run', `--pool=${pool}`],
+    says: /1 passed/,
+  })),
+})
+
+const rollup = (version) => ({
+  row: ROLLUP_ROW,
+  packages: [`rollup@${version}`, '@rollup/plugin-node-resolve@16', '@rollup/plugin-commonjs@29'],
+  files: {
+    'a.mjs': byImport + program,
+    'rollup.config.mjs': `import commonjs from '@rollup/plugin-commonjs'
+import resolve from '@rollup/plugin-node-resolve'
+export default { input: 'a.mjs', output: { file: 'out/a.mjs' }, plugins: [resolve({ preferBuiltins: true }), commonjs()] }
+`,
+    'external.config.mjs': `import config from './rollup.config.mjs'
+export default { ...config, ${settingsOf(ROLLUP_ROW)} }
+`,
+  },
+  runs: [
+    { line: ['rollup', '-c'] },
+    { line: ['node', 'out/a.mjs'], says: served },
+    { line: ['rollup', '-c', 'external.config.mjs'] },
+    ...runsExternal('out/a.mjs'),
+  ],
+})
 
 /**
  * @type {Record<string, { row?: string, packages: string[], node?: number, installsItself?: boolean, files: Record<string, string>, runs: { line: string[], says?: RegExp, env?: object }[] }>}
@@ -173,25 +205,18 @@ export const CASES = {
   },
   'ts-jest': {
     row: TEST_RUNNERS,
-    packages: ['jest@30.5.2', 'ts-jest@29', 'typescript@5.9.3', '@types/jest@30', '@types/node@26'],
+    packages: ['jest@30.5.2', 'ts-jest@29', 'typescript@6.0.3', '@types/jest@30', '@types/node@26'],
     files: {
       'a.test.ts':
         byImport + TEST.replace('let code', 'let code: unknown').replace('(error)', '(error: any)'),
       'jest.config.js': "module.exports = { preset: 'ts-jest' }\n",
       'tsconfig.json':
-        '{ "compilerOptions": { "module": "commonjs", "strict": true, "target": "es2022" } }\n',
+        '{ "compilerOptions": { "module": "commonjs", "strict": true, "target": "es2022", "types": ["jest"] } }\n',
     },
     runs: [{ line: ['jest'], says: /1 passed/ }],
   },
-  vitest: {
-    row: TEST_RUNNERS,
-    packages: ['vitest@3.2.7'],
-    files: { 'a.test.mjs': `import { expect, test } from 'vitest'\n${byImport}${TEST}` },
-    runs: ['forks', 'threads', 'vmThreads', 'vmForks'].map((pool) => ({
-      line: ['vitest', 'run', `--pool=${pool}`],
-      says: /1 passed/,
-    })),
-  },
+  'vitest-3': vitest('3.2.7'),
+  'vitest-5': vitest('5.1.2'),
   'typescript-5.0': typescript('5.0.4', [NODE10]),
   'typescript-5.5': typescript('5.5.4', [NODE10, PRESERVE]),
   'typescript-5.9': typescript('5.9.3', [NODE10, PRESERVE]),
@@ -224,7 +249,7 @@ export const CASES = {
   },
   webpack: {
     row: WEBPACK_ROW,
-    packages: ['webpack@5.113.0', 'webpack-cli@7.3.3'],
+    packages: ['webpack@5.114.6', 'webpack-cli@8.1.2'],
     files: {
       'a.mjs': byImport + program,
       'external.config.cjs': `module.exports = { ${settingsOf(WEBPACK_ROW)} }\n`,
@@ -236,29 +261,11 @@ export const CASES = {
       ...runsExternal('out/less/main.js'),
     ],
   },
-  rollup: {
-    row: 'Rollup 4',
-    packages: ['rollup@4', '@rollup/plugin-node-resolve@16', '@rollup/plugin-commonjs@28'],
-    files: {
-      'a.mjs': byImport + program,
-      'rollup.config.mjs': `import commonjs from '@rollup/plugin-commonjs'
-import resolve from '@rollup/plugin-node-resolve'
-export default { input: 'a.mjs', output: { file: 'out/a.mjs' }, plugins: [resolve({ preferBuiltins: true }), commonjs()] }
-`,
-      'external.config.mjs': `import config from './rollup.config.mjs'
-export default { ...config, ${settingsOf('Rollup 4')} }
-`,
-    },
-    runs: [
-      { line: ['rollup', '-c'] },
-      { line: ['node', 'out/a.mjs'], says: served },
-      { line: ['rollup', '-c', 'external.config.mjs'] },
-      ...runsExternal('out/a.mjs'),
-    ],
-  },
+  'rollup-4': rollup(4),
+  'rollup-5': rollup(5),
   'vite-ssr': {
     row: UNCONFIGURED,
-    packages: ['vite@7'],
+    packages: ['vite@8'],
     files: { 'a.mjs': byImport + program },
     runs: [{ line: ['vite', 'build', '--ssr', 'a.mjs'] }, { line: ['node', 'dist/a.mjs'], says: served }],
   },
@@ -351,13 +358,13 @@ export default async () => {
   },
   nuxt: {
     row: NITRO_ROW,
-    packages: ['nuxt@4.7.1'],
+    packages: ['nuxt@4.8.0'],
     files: { 'server/routes/live.mjs': NITRO_ROUTE },
     runs: [{ line: ['nuxt', 'build'], env: { NUXT_TELEMETRY_DISABLED: '1' } }, request(NITRO_SERVER)],
   },
   'nitro-3': {
     row: 'Nitro 3',
-    packages: ['nitro@3.0.261103-rc', 'rolldown@1'],
+    packages: ['nitro@3.0.26123000', 'rolldown@1'],
     files: {
       // Without `serverDir`, Nitro 3 looks for no routes.
       'nitro.config.mjs': `export default { serverDir: './', ${settingsOf('Nitro 3')[0]} }\n`,
