@@ -1,11 +1,12 @@
 //! Resolves `host:port` to addresses. The host is an IPv4 address, an IPv6 address in brackets, or a DNS name
 //! with all its A and AAAA records.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use std::{fmt, io, thread};
 
-use dns_lookup::{AddrInfoHints, LookupError, LookupErrorKind, SockType, getaddrinfo};
+use dns_lookup::{AddrFamily, AddrInfoHints, LookupError, LookupErrorKind, SockType, getaddrinfo};
 use hearsay_proto::config::SeedError;
 use hearsay_proto::gossip::Seed;
 use tokio::sync::{Semaphore, oneshot};
@@ -14,8 +15,8 @@ use tokio::task::JoinSet;
 use crate::error::Error;
 use crate::net::interfaces;
 
-/// Maximum addresses used per DNS name.
-pub(crate) const ADDRESSES_MAX: usize = 64;
+/// Maximum addresses used per seed.
+const ADDRESSES_MAX: usize = 64;
 /// Maximum seeds per member. Seeds are only entry points, so they need not list the whole cluster.
 const SEEDS_MAX: usize = 1_024;
 /// Maximum concurrent DNS lookups in the process. Further lookups are queued.
@@ -24,6 +25,8 @@ const CONCURRENT_LOOKUPS_MAX: usize = 16;
 const LOOKUP_STACK_BYTES: usize = 512 << 10;
 /// Whether a socket on a loopback address can send to another interface of the same machine.
 const LOOPBACK_REACHES_INTERFACES: bool = !cfg!(windows);
+/// IPv4 and IPv6.
+pub(crate) const ALL_FAMILIES: &[AddrFamily] = &[AddrFamily::Inet, AddrFamily::Inet6];
 
 static LOOKUP_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_LOOKUPS_MAX);
 
@@ -63,58 +66,85 @@ impl HostPort {
         self.host.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, self.port))
     }
 
-    /// Resolves the host to at most [`ADDRESSES_MAX`] distinct addresses. The result is empty if DNS reports
-    /// that there are none.
+    /// Resolves the host to its distinct addresses. The result is empty if DNS reports that there are none.
+    /// `usable` lists the IP versions that the caller can use, but the result can also have others.
     ///
     /// # Errors
     /// Why the lookup failed or timed out.
-    pub(crate) async fn resolve(&self, timeout: Duration) -> Result<Vec<SocketAddr>, String> {
+    pub(crate) async fn resolve(
+        &self,
+        usable: &'static [AddrFamily],
+        timeout: Duration,
+    ) -> Result<Vec<SocketAddr>, String> {
         if let Some(address) = self.literal() {
             return Ok(vec![address]);
         }
-        let found = tokio::time::timeout(timeout, look_up(self.host.clone(), self.port));
+        let found = tokio::time::timeout(timeout, look_up(self.host.clone(), usable));
         let found = found
             .await
             .map_err(|_| format!("no answer from DNS within {} ms", timeout.as_millis()))?
             .map_err(|error| error.to_string())?;
-        let mut addresses = Vec::new();
-        for address in found.into_iter().take(4 * ADDRESSES_MAX) {
-            if !addresses.contains(&address) && addresses.len() < ADDRESSES_MAX {
-                addresses.push(address);
-            }
-        }
-        Ok(addresses)
+        let mut seen = BTreeSet::new();
+        let distinct = found.into_iter().filter(|address| seen.insert(*address));
+        let with_port = |mut address: SocketAddr| {
+            address.set_port(self.port);
+            address
+        };
+        Ok(distinct.map(with_port).collect())
     }
 }
 
 /// Calls the system resolver on a new thread, so that an unresponsive DNS server can delay only other
 /// lookups.
-async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
+async fn look_up(host: String, usable: &'static [AddrFamily]) -> io::Result<Vec<SocketAddr>> {
     let permit = LOOKUP_PERMITS.acquire().await.map_err(io::Error::other)?;
     let (done, found) = oneshot::channel();
     let work = move || {
         let _permit = permit;
         // The receiver is gone if the lookup timed out.
-        let _ = done.send(query_resolver(&host, port));
+        let _ = done.send(find_addresses(usable, |family| query_resolver(&host, family)));
     };
     thread::Builder::new().name("hearsay-names".to_owned()).stack_size(LOOKUP_STACK_BYTES).spawn(work)?;
     found.await.map_err(io::Error::other)?
 }
 
-/// Calls `getaddrinfo`. An unknown name yields an empty list instead of an error, because Kubernetes and
-/// Consul report a service that way while none of its instances is ready.
-fn query_resolver(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
-    match getaddrinfo(Some(host), None, Some(hints)) {
-        Ok(found) => {
-            let with_port = |mut address: SocketAddr| {
-                address.set_port(port);
-                address
-            };
-            found.map(|one| Ok(with_port(one?.sockaddr))).collect()
+/// Queries all IP versions together. If that finds no usable address, queries each usable version alone, because
+/// glibc hides the failure of one version if the other has an answer, even an empty one.
+fn find_addresses(
+    usable: &[AddrFamily],
+    query: impl Fn(Option<AddrFamily>) -> io::Result<Vec<SocketAddr>>,
+) -> io::Result<Vec<SocketAddr>> {
+    let mut found = query(None)?;
+    if !found.iter().any(|address| usable.contains(&family_of(address))) {
+        for family in usable {
+            found.extend(query(Some(*family))?);
         }
+    }
+    Ok(found)
+}
+
+/// Calls `getaddrinfo` for one IP version, or for all. An unknown name yields an empty list instead of an error,
+/// because Kubernetes and Consul report a service that way while none of its instances is ready.
+fn query_resolver(host: &str, family: Option<AddrFamily>) -> io::Result<Vec<SocketAddr>> {
+    let (socktype, address) = (SockType::Stream.into(), family.map_or(0, Into::into));
+    match getaddrinfo(Some(host), None, Some(AddrInfoHints { socktype, address, ..AddrInfoHints::default() }))
+    {
+        Ok(found) => found.map(|one| Ok(one?.sockaddr)).collect(),
         Err(error) if is_negative_response(&error) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
+    }
+}
+
+fn family_of(address: &SocketAddr) -> AddrFamily {
+    if address.is_ipv4() { AddrFamily::Inet } else { AddrFamily::Inet6 }
+}
+
+/// The IP versions that a socket bound to `local` can reach.
+fn reachable_families(local: SocketAddr) -> &'static [AddrFamily] {
+    match local.ip() {
+        IpAddr::V4(_) => &[AddrFamily::Inet],
+        IpAddr::V6(ip) if ip.is_unspecified() => ALL_FAMILIES,
+        IpAddr::V6(_) => &[AddrFamily::Inet6],
     }
 }
 
@@ -162,8 +192,8 @@ pub(crate) async fn resolve_seeds(seeds: &[String], timeout: Duration, local: So
         tasks.spawn(async move {
             let addresses = match HostPort::parse(&name) {
                 Ok(target) => {
-                    let found = target.resolve(timeout).await.map_err(SeedError::from);
-                    found.and_then(|found| filter_reachable(found, local))
+                    let found = target.resolve(reachable_families(local), timeout).await;
+                    found.map_err(SeedError::from).and_then(|found| select_addresses(found, local))
                 }
                 Err(must) => Err(format!("must be {must}").into()),
             };
@@ -199,12 +229,26 @@ fn own_as_loopback(addresses: Vec<SocketAddr>, own: &[IpAddr], local: SocketAddr
     kept
 }
 
+/// Selects up to [`ADDRESSES_MAX`] addresses that a socket bound to `local` can reach. It alternates between the IP
+/// versions, because the peers may listen on only one.
+fn select_addresses(found: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<SocketAddr>, SeedError> {
+    let (mut v4_count, mut v6_count) = (0, 0);
+    let with_rank = |address: SocketAddr| {
+        let count = if address.is_ipv4() { &mut v4_count } else { &mut v6_count };
+        *count += 1;
+        (*count, address)
+    };
+    let mut ranked: Vec<(usize, SocketAddr)> =
+        filter_reachable(found, local)?.into_iter().map(with_rank).collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    Ok(ranked.into_iter().take(ADDRESSES_MAX).map(|(_, address)| address).collect())
+}
+
 fn filter_reachable(mut addresses: Vec<SocketAddr>, local: SocketAddr) -> Result<Vec<SocketAddr>, SeedError> {
     if addresses.is_empty() {
         return Ok(addresses);
     }
-    let is_dual_stack = local.is_ipv6() && local.ip().is_unspecified();
-    addresses.retain(|address| is_dual_stack || address.is_ipv4() == local.is_ipv4());
+    addresses.retain(|address| reachable_families(local).contains(&family_of(address)));
     if addresses.is_empty() {
         let family = if local.is_ipv4() { "IPv4" } else { "IPv6" };
         return Err(format!("no {family} address, and the member is bound to {local}").into());
@@ -287,6 +331,65 @@ mod tests {
         assert_eq!(filter_reachable(Vec::new(), local()), Ok(Vec::new()));
     }
 
+    /// The addresses of a name with 70 instances, in glibc's order.
+    fn many_instances() -> Vec<SocketAddr> {
+        let v6 = (1..=70).map(|n| SocketAddr::from(([0x2001, 0xdb8, 0, 0, 0, 0, 0, n], 7)));
+        v6.chain((1..=70).map(|n| SocketAddr::from(([192, 0, 2, n], 7)))).collect()
+    }
+
+    #[test]
+    fn the_limit_on_addresses_leaves_each_reachable_ip_version_its_share() {
+        let counts = |found: &[SocketAddr], local: &str| {
+            let selected = select_addresses(found.to_vec(), local.parse().unwrap()).unwrap();
+            let v4_count = selected.iter().filter(|address| address.is_ipv4()).count();
+            (v4_count, selected.len() - v4_count)
+        };
+        let found = many_instances();
+        assert_eq!(counts(&found, "0.0.0.0:9"), (64, 0));
+        assert_eq!(counts(&found, "[2001:db8::1]:9"), (0, 64));
+        assert_eq!(counts(&found, "[::]:9"), (32, 32));
+        assert_eq!(counts(&found[..72], "[::]:9"), (2, 62));
+        assert_eq!(counts(&found[65..75], "[::]:9"), (5, 5));
+    }
+
+    /// Looks a seed up as glibc would. Each IP version has a number of records, or `None` if its query fails.
+    fn look_up_with(v4: Option<usize>, v6: Option<usize>, local: &str) -> Result<usize, String> {
+        let (all, local) = (many_instances(), local.parse().unwrap());
+        let v4 = v4.map(|count| all[70..][..count].to_vec());
+        let v6 = v6.map(|count| all[..count].to_vec());
+        let query = |family| {
+            let answer = match family {
+                Some(AddrFamily::Inet) => v4.clone(),
+                Some(_) => v6.clone(),
+                None => [v6.clone(), v4.clone()].into_iter().flatten().reduce(|a, b| [a, b].concat()),
+            };
+            answer.ok_or_else(|| io::Error::other("failed"))
+        };
+        let found = find_addresses(reachable_families(local), query).map_err(|error| error.to_string())?;
+        select_addresses(found, local).map(|selected| selected.len()).map_err(|error| error.text)
+    }
+
+    #[test]
+    fn a_failed_query_is_reported_although_the_other_ip_version_has_an_answer() {
+        let failed = Err("failed".to_owned());
+        for local in ["0.0.0.0:9", "[::]:9"] {
+            assert_eq!(look_up_with(None, Some(0), local), failed);
+        }
+        for local in ["[2001:db8::1]:9", "[::]:9"] {
+            assert_eq!(look_up_with(Some(0), None, local), failed);
+        }
+        assert_eq!(look_up_with(None, Some(2), "0.0.0.0:9"), failed);
+    }
+
+    #[test]
+    fn a_failed_query_is_ignored_if_the_member_does_not_need_it() {
+        assert_eq!(look_up_with(Some(0), None, "0.0.0.0:9"), Ok(0), "a first member may start alone");
+        assert_eq!(look_up_with(Some(2), None, "0.0.0.0:9"), Ok(2));
+        assert_eq!(look_up_with(Some(2), None, "[::]:9"), Ok(2));
+        assert_eq!(look_up_with(Some(0), Some(0), "[::]:9"), Ok(0));
+        assert!(look_up_with(Some(0), Some(2), "0.0.0.0:9").unwrap_err().contains("no IPv4 address"));
+    }
+
     #[test]
     fn a_loopback_address_reaches_this_machine_only() {
         let remote: SocketAddr = "192.0.2.1:7".parse().unwrap();
@@ -323,10 +426,10 @@ mod tests {
     async fn hanging_lookups_block_only_other_lookups() {
         let all = LOOKUP_PERMITS.acquire_many(CONCURRENT_LOOKUPS_MAX as u32).await.unwrap();
         let name = HostPort::parse("localhost:1").unwrap();
-        let error = name.resolve(Duration::from_millis(20)).await.unwrap_err();
+        let error = name.resolve(ALL_FAMILIES, Duration::from_millis(20)).await.unwrap_err();
         assert!(error.contains("within 20 ms"), "{error}");
         assert_eq!(tokio::task::spawn_blocking(|| 1).await.unwrap(), 1);
         drop(all);
-        assert!(name.resolve(PATIENT).await.is_ok());
+        assert!(name.resolve(ALL_FAMILIES, PATIENT).await.is_ok());
     }
 }

@@ -7,7 +7,7 @@ use hearsay_proto::address::Local;
 
 use super::port_sharing::bind_or_share;
 use crate::error::Error;
-use crate::net::resolve::{HostPort, resolve_seeds};
+use crate::net::resolve::{ALL_FAMILIES, HostPort, resolve_seeds};
 use crate::net::socket::Sockets;
 use crate::options::Options;
 use crate::seal::Sealer;
@@ -88,7 +88,7 @@ async fn resolve_option(text: &str, path: &'static str) -> Result<SocketAddr, Er
 }
 
 async fn address_of(target: &HostPort, text: &str, option: &'static str) -> Result<SocketAddr, Error> {
-    let found = target.resolve(RESOLVE_TIMEOUT).await;
+    let found = target.resolve(ALL_FAMILIES, RESOLVE_TIMEOUT).await;
     let found = found.map_err(|reason| Error::Resolve { option, name: text.to_owned(), reason })?;
     // Prefer IPv4, which most hosts and clusters use.
     let first = found.iter().find(|address| address.is_ipv4()).or(found.first());
