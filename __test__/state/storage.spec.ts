@@ -1,4 +1,4 @@
-import { mkdtemp, readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { cp, mkdtemp, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import anyTest, { type TestFn } from 'ava'
@@ -89,6 +89,32 @@ test('a fully restarted cluster recovers its state and its members without seeds
   for (const cluster of second) {
     t.deepEqual(cluster.state.keys(), ['of/0', 'of/1', 'of/2', 'of/3'])
     t.is((cluster.state.get('of/3') as string).length, 3_000)
+  }
+})
+
+test('a copy of a directory joins a cluster only through its seeds', async (t) => {
+  const { directory } = t.context
+  const original = await start(t, 'original')
+  const b = await start(t, 'b', { seeds: [original.self.address] })
+  await until(async () => (await readFile(join(directory, 'b', 'hearsay.log'))).includes('original'))
+  original.state.set('key', 1)
+  await until(() => b.state.has('key'))
+  await b.leave()
+  for (const name of ['copy', 'moved'])
+    await cp(join(directory, 'b'), join(directory, name), { recursive: true })
+  original.state.set('key', 2)
+  const seeded = { seeds: [original.self.address] }
+  const starts = [
+    ['copy', {}, 1],
+    ['copy', {}, 1],
+    ['moved', seeded, 2],
+    ['b', {}, 2],
+  ] as const
+  for (const [name, options, expected] of starts) {
+    const member = await start(t, name, options)
+    await member.ready({ timeoutMs: 60_000 })
+    t.is(member.state.get('key'), expected, name)
+    await member.leave()
   }
 })
 

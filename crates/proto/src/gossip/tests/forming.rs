@@ -1,5 +1,6 @@
 //! Tests the order of evidence by which members form a cluster (`docs/protocol/forming.md`).
 
+mod copies;
 mod manual;
 mod resumption;
 
