@@ -2,6 +2,9 @@
 
 use std::fmt;
 use std::ops::{Add, Sub};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// A point on the host's monotonic clock, in nanoseconds since an origin of the host's choice. All timers run
@@ -132,37 +135,38 @@ impl Stamp {
 /// Stamps further ahead of this member's wall clock than this are rejected.
 pub const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(10);
 
-/// The hybrid logical clock of one member.
+/// The hybrid logical clock of one member. Its clones are the same clock, so that message streams can read and
+/// advance it without the engine's mutex.
 #[derive(Clone, Debug, Default)]
 pub struct HybridClock {
-    last: Stamp,
+    /// Relaxed access suffices, because the mutexes that order a write and a message also order this value.
+    last: Arc<AtomicU64>,
 }
 
 impl HybridClock {
     /// Issues a stamp that is greater than all stamps issued or seen so far.
     pub fn issue(&mut self, wall: Wall) -> Stamp {
-        let at = Stamp::at(wall);
-        self.last = if at > self.last { at } else { Stamp(self.last.0.saturating_add(1)) };
-        self.last
+        let next = |last: u64| Stamp::at(wall).0.max(last.saturating_add(1));
+        Stamp(next(self.last.update(Relaxed, Relaxed, next)))
     }
 
     /// Reads the clock without issuing a stamp. The result is at least every stamp issued or seen.
     pub fn read(&self, wall: Wall) -> Stamp {
-        self.last.max(Stamp::at(wall))
+        self.newest().max(Stamp::at(wall))
     }
 
     /// The newest stamp issued or seen.
     pub fn newest(&self) -> Stamp {
-        self.last
+        Stamp(self.last.load(Relaxed))
     }
 
-    /// Moves the clock past a stamp that came with a record or heartbeat. Returns false if the stamp is over
-    /// [`CLOCK_AHEAD_MAX`] ahead of the wall clock; the clock is then unchanged.
+    /// Moves the clock past a stamp that came with a record, heartbeat or message. Returns false if the stamp is
+    /// over [`CLOCK_AHEAD_MAX`] ahead of the wall clock; the clock is then unchanged.
     #[must_use]
-    pub fn observe(&mut self, wall: Wall, seen: Stamp) -> bool {
+    pub fn observe(&self, wall: Wall, seen: Stamp) -> bool {
         let is_ahead = seen.is_ahead(wall);
         if !is_ahead {
-            self.last = self.last.max(seen);
+            self.last.fetch_max(seen.0, Relaxed);
         }
         !is_ahead
     }
@@ -170,7 +174,7 @@ impl HybridClock {
     /// Moves the clock past a stamp that an earlier process instance issued or saw, regardless of the current
     /// wall clock.
     pub fn adopt(&mut self, earlier: Stamp) {
-        self.last = self.last.max(earlier);
+        self.last.fetch_max(earlier.0, Relaxed);
     }
 }
 

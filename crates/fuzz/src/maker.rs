@@ -201,7 +201,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 76] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 77] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -332,6 +332,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 76] = [
     |m| Message::WritesAbsent(m.any()),
     |m| Message::WritesReport(m.any()),
     |m| Message::WritesCopied(m.any()),
+    |m| Message::HybridClock(m.any()),
 ];
 
 /// Most kinds of messages about locks.

@@ -8,7 +8,6 @@
 //! ```
 
 use hearsay_base::codec::*;
-use hearsay_base::time::Stamp;
 use hearsay_base::{MemberId, layout, messages};
 use hearsay_proto::wire::{Framing, decode_message, encode_message};
 
@@ -174,20 +173,6 @@ pub fn hello() -> Vec<u8> {
     Head::Hello.encode()
 }
 
-/// The `use` of a DIRECT frame whose number is the sender's newest stamp. Earlier releases ignore it.
-const CLOCK: u8 = 4;
-
-/// Encodes the frame that precedes messages once the sender's clock has advanced.
-pub fn clock(stamp: Stamp) -> Vec<u8> {
-    Head::Direct { name: "", kind: CLOCK, number: stamp.0, topic: "", payload: &[] }.encode()
-}
-
-/// The stamp in a frame that [`clock`] has encoded. It checks only the bytes, because it runs for every frame.
-pub fn clock_of(frame: &[u8]) -> Option<Stamp> {
-    let [8, 0, CLOCK, number @ .., 0, 0] = frame else { return None };
-    Some(Stamp(u64::from_le_bytes(number.try_into().ok()?)))
-}
-
 /// Encodes a SKIPPED frame, which tells a peer which messages of `sender` were filtered out for it.
 pub fn skipped(sender: MemberId, skipped: SkippedRange) -> Vec<u8> {
     let SkippedRange { base, until, topics, span } = skipped;
@@ -264,13 +249,6 @@ mod tests {
         }
         let direct = Head::Direct { name: "m", kind: 1, number: 5, topic: "t", payload: b"xyz" };
         assert_eq!(Head::decode(&direct.encode()), Some(direct));
-    }
-
-    #[test]
-    fn only_the_clock_frame_has_a_stamp() {
-        assert_eq!(clock_of(&clock(Stamp(7))), Some(Stamp(7)));
-        let request = Head::Direct { name: "", kind: 1, number: 7, topic: "", payload: &[] };
-        assert_eq!(clock_of(&request.encode()), None);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use hearsay_base::time::Mono;
+use hearsay_base::time::{Mono, Stamp};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::messenger_interface::Peer;
 use hearsay_proto::output::Event;
@@ -22,6 +22,11 @@ pub trait Sink {
     /// Delivers an event about an inbound or outbound RPC request.
     fn exchange_event(&mut self, event: ExchangeEvent<'_>) {
         let _ = event;
+    }
+    /// Reports a peer's newest stamp, which has not been validated yet. The member's clock must observe it before
+    /// the application gets a later message (`M23`).
+    fn stamp(&mut self, stamp: Stamp) {
+        let _ = stamp;
     }
 }
 

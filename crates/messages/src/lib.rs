@@ -49,7 +49,7 @@ mod transfer;
 pub use chunk::{Chunk, ChunkName, Malformed, Seal, topic_hash};
 pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};
 pub use exchange::{ExchangeEvent, FailureReason, REQUEST_TOPIC, REQUESTS_MAX, status};
-pub use frames::{Announced, ChunkHead, DatagramMessage, Head, KINDS, Scope, clock, clock_of, hello};
+pub use frames::{Announced, ChunkHead, DatagramMessage, Head, KINDS, Scope, hello};
 pub use host::{MessengerAction, Published, Sink};
 pub use messenger::Messenger;
 pub use queue::Frame;

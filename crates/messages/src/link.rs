@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_base::Backoff;
-use hearsay_base::time::Mono;
+use hearsay_base::time::{Mono, Stamp};
 use hearsay_proto::member::MemberId;
 
 use crate::chunk::{Chunk, Malformed};
@@ -76,6 +76,8 @@ pub struct Link {
     pub ready: bool,
     pub used_at: Mono,
     pub queue: SendQueue,
+    /// The newest stamp that the peer has reported, or that was written to the current stream (`M23`).
+    peer_stamp: Stamp,
     /// Whether the full queue has dropped a chunk since the last tick.
     pub has_overflowed: bool,
     /// Bytes of this member's chunks that were published while no stream was open. They are queued when one
@@ -130,6 +132,7 @@ impl Link {
             ready: false,
             used_at: now,
             queue: SendQueue::default(),
+            peer_stamp: Stamp(0),
             has_overflowed: false,
             unsent: 0,
             peer_topics: PeerTopics::default(),
@@ -233,12 +236,21 @@ impl Link {
         let dialed_at = if let State::Opening { since, .. } = self.state { since } else { now };
         let started_at = Mono(dialed_at.0.saturating_sub(uptime_ms.saturating_mul(1_000_000)));
         (self.state, self.used_at, self.unsent) = (State::Open, now, 0);
+        // The previous stream may have lost its last stamp.
+        self.peer_stamp = Stamp(0);
         // The peer lacks a topic's messages from before it subscribed. After a reconnect, the time of a new
         // subscription is unknown, so assume the latest: the peer's current position.
         let since = if std::mem::replace(&mut self.was_open, true) { next.unwrap_or(0) } else { 0 };
         self.peer_topics.replace_topics(topics, since);
         self.started_at = self.started_at.max(Some(started_at));
         started_at
+    }
+
+    /// Records that the peer has `stamp`, or gets it before any later frame. Returns whether it was new.
+    pub fn record_stamp(&mut self, stamp: Stamp) -> bool {
+        let is_new = stamp > self.peer_stamp;
+        self.peer_stamp = self.peer_stamp.max(stamp);
+        is_new
     }
 
     /// Queues the chunks of this member's log that the peer lacks, ahead of everything else. A backup replica

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hearsay_proto::config::Config;
-use hearsay_proto::wire::label_hash;
+use hearsay_proto::wire::{HYBRID_CLOCK_BYTES, label_hash};
 
 /// Size limits, rate limits and simulation switches of a [`Messenger`](crate::Messenger).
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -59,7 +59,7 @@ impl Settings {
             bytes_per_second: config.message_bytes_per_second_max,
             network_bytes_per_second: config.message_bytes_per_second_max.min(250_000_000),
             engine_bytes_per_second: config.datagram_rate(),
-            datagram_bytes: config.max_payload(),
+            datagram_bytes: config.max_payload() - HYBRID_CLOCK_BYTES,
             rtt_initial: config.rtt_initial,
             label: label_hash(&config.label),
             log_bytes_max: 64 << 20,

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hearsay_proto::gossip::{Gossip, Seed};
-use hearsay_proto::time::{Mono, Now, Stamp, Wall};
+use hearsay_proto::time::{Mono, Now, Wall};
 use tokio::sync::{Notify, watch};
 
 use crate::error::Error;
@@ -49,9 +49,6 @@ pub(crate) struct Shared {
     gossip: FairMutex<Gossip>,
     /// The zero point of the engine's monotonic clock.
     pub(crate) origin: Instant,
-    /// The newest stamp of the engine's clock, or of a received message. Messages carry it without the engine's lock,
-    /// so that a write wins against the writes that led to it.
-    pub(crate) newest_stamp: AtomicU64,
     /// Wakes the driver after the engine has changed, or when the member must stop.
     pub(crate) wake: Signal,
     /// Whether the driver polls the engine every few milliseconds, so that writes need not wake it.
@@ -133,7 +130,6 @@ impl Shared {
         Shared {
             gossip: FairMutex::new(parts.gossip),
             origin: parts.origin,
-            newest_stamp: AtomicU64::new(0),
             wake: Signal::default(),
             is_polling: AtomicBool::new(false),
             each_second: Notify::new(),
@@ -165,10 +161,7 @@ impl Shared {
         self.locked(|gossip| {
             let now = now_since(self.origin);
             gossip.set_slept(suspended_time());
-            let before = Stamp(self.newest_stamp.load(Ordering::Acquire));
-            gossip.advance_clock(before);
             let value = f(gossip, now);
-            self.newest_stamp.fetch_max(gossip.advance_clock(before).0, Ordering::AcqRel);
             crate::os::memory::record_replicated_entries(gossip);
             value
         })

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use hearsay_runtime::proto::Event;
 use hearsay_runtime::proto::member::Liveness;
+use hearsay_runtime::proto::time::{Stamp, Wall};
 use hearsay_runtime::{Handle, Listener, Options, start};
 
 const KEY: [u8; 32] = [7; 32];
@@ -404,4 +405,25 @@ async fn a_member_with_little_cpu_drops_entries_before_it_delays_membership() {
     assert!(slow.metrics().protocol.traffic.dropped_late > 0);
     slow.stop().await;
     stop(vec![writer]).await;
+}
+
+#[tokio::test]
+async fn a_message_stream_carries_the_clock_of_its_sender() {
+    let members = cluster(2, &[KEY]).await;
+    let (sender, receiver) = (&members[0].handle, &members[1]);
+    // Heartbeats carry the clock too, so a single round could pass by chance.
+    for round in 1..=5 {
+        let stamp = sender.read(|_, now| Stamp::at(Wall(now.wall.0 + 5_000))).unwrap();
+        assert!(sender.read(|gossip, now| gossip.hybrid_clock().observe(now.wall, stamp)).unwrap());
+        sender
+            .call_member("m1", |messenger, now, to| {
+                messenger.send(now, to.id(), "t", Arc::default(), TIMEOUT)
+            })
+            .unwrap();
+        sender.flush_messages().unwrap();
+        let received = || receiver.recorder.count(|e| matches!(e, Event::DirectReceived { .. }));
+        until("the message arrives", || received() == round).await;
+        assert!(receiver.handle.read(|gossip, _| gossip.hybrid_clock().newest()).unwrap() >= stamp);
+    }
+    stop(members).await;
 }

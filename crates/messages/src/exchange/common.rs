@@ -24,6 +24,9 @@ pub const REQUEST: u8 = 1;
 pub const SETTLED: u8 = 2;
 /// The sender is leaving, but will still answer this request; the payload says within how many milliseconds.
 pub const STILL_RUNNING: u8 = 3;
+/// The number is the newest stamp of the sender's clock (`M23`). Version 0.3.0 ignores this kind, but would close the
+/// stream after a new kind of frame.
+pub const CLOCK: u8 = 4;
 pub const ANSWER: u8 = 16;
 
 /// Each process numbers its requests from a random multiple of this, so that a late answer meant for the

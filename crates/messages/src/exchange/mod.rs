@@ -38,7 +38,7 @@ use hearsay_proto::wire::{self, Decoded, Framing, Header, LEAVING_QUERIES_MAX, M
 use crate::settings::Settings;
 use abandoned::AbandonedRequests;
 use common::{ANSWER, LEAVE_GRACE_DELAY, SETTLED, STILL_RUNNING, SharedState};
-pub use common::{Action, REQUEST};
+pub use common::{Action, CLOCK, REQUEST};
 use dedup::DedupVerdict;
 pub use events::{DeferredEvent, ExchangeEvent, FailureReason, ReceiveOutcome, status};
 pub use format::REQUEST_TOPIC;

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use hearsay_base::bucket::Bucket;
 use hearsay_base::rng::Rng;
-use hearsay_base::time::Mono;
+use hearsay_base::time::{Mono, Stamp};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::messenger_interface::{ToEngine, View};
 use hearsay_proto::metrics::LogMetrics;
@@ -50,6 +50,8 @@ pub struct Messenger {
     me: MemberId,
     name: Arc<str>,
     started_at: Mono,
+    /// The newest stamp of this member's clock, as of the last [`Messenger::set_stamp`].
+    stamp: Stamp,
     /// Whether this member's log is closed to new messages.
     closed: bool,
     rng: Rng,
@@ -96,6 +98,7 @@ impl Messenger {
             settings,
             me,
             started_at: now,
+            stamp: Stamp(0),
             closed: false,
             ring: Ring::new(me, settings.fanout),
             local: LocalLog::default(),

@@ -6,12 +6,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_base::time::Mono;
+use hearsay_base::time::{Mono, Stamp};
 use hearsay_proto::member::MemberId;
 
 use super::Messenger;
 use crate::chunk::{Chunk, ChunkContent, ChunkMessage, ChunkName, Malformed, Seal, read, topic_hash};
 use crate::context::CONTEXT_TOPIC;
+use crate::exchange::CLOCK;
 use crate::frames::{Announced, ChunkHead, DatagramMessage, Head};
 use crate::host::{Delivery, MessengerAction, Sink};
 use crate::incoming::IncomingStream;
@@ -96,6 +97,13 @@ impl Messenger {
                 }
                 self.track_transfer(now, from, &head);
                 return Ok(Some(Announced { bytes, head }));
+            }
+            Head::Direct { kind: CLOCK, number, .. } => {
+                // An answer need not carry this stamp back.
+                if let Some(link) = self.links.get_mut(&from) {
+                    link.record_stamp(Stamp(number));
+                }
+                to.sink.stamp(Stamp(number));
             }
             Head::Direct { name, kind, number, topic, payload } => {
                 self.metrics.directs_received += 1;

@@ -1,12 +1,12 @@
 //! The sending side: this member's broadcasts and direct messages, and the frames that the host writes.
 
-use hearsay_base::time::Mono;
+use hearsay_base::time::{Mono, Stamp};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::output::CallError;
 
 use super::Messenger;
 use crate::chunk::Seal;
-use crate::exchange::REQUEST;
+use crate::exchange::{CLOCK, REQUEST};
 use crate::frames::Head;
 use crate::host::{MessengerAction, Published};
 use crate::link::Link;
@@ -173,6 +173,12 @@ impl Messenger {
         ready
     }
 
+    /// Sets the newest stamp of this member's clock, which each stream sends before its next frame (`M23`). The
+    /// host must call it between queueing a message and taking its frame.
+    pub fn set_stamp(&mut self, stamp: Stamp) {
+        self.stamp = stamp;
+    }
+
     /// The next frame to write on this stream. `None` if the queue is empty, the rate limit is reached, or a
     /// newer stream has replaced this one. The host must then check [`Messenger::is_urgent`].
     pub fn next_frame(&mut self, now: Mono, to: MemberId, stream: u64) -> Option<Frame> {
@@ -185,7 +191,12 @@ impl Messenger {
             self.urgent |= !std::mem::replace(&mut self.throttled, true);
             return None;
         }
-        let frame = link.next_frame(now, self.me)?;
+        let frame = if link.record_stamp(self.stamp) {
+            let head = Head::Direct { name: "", kind: CLOCK, number: self.stamp.0, topic: "", payload: &[] };
+            Frame { head: head.encode(), chunk: None }
+        } else {
+            link.next_frame(now, self.me)?
+        };
         self.bucket.left -= frame.len() as f64;
         self.metrics.bytes_sent += frame.len() as u64;
         if self.backlogged {

@@ -10,3 +10,4 @@ mod counting;
 mod log;
 mod pair;
 mod positions;
+mod stamps;

@@ -1,4 +1,4 @@
-//! Exchanges wall clock readings with peers, and recovers from a local clock that was ahead.
+//! Exchanges clock readings with peers, and recovers from a local clock that was ahead.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::shared::member::{Generation, MemberId};
 use crate::shared::member_table::GENERATION_AHEAD_MAX;
 use crate::shared::output::Event;
 use crate::shared::wire::Message;
-use crate::time::{CLOCK_AHEAD_MAX, Now, Stamp};
+use crate::time::{CLOCK_AHEAD_MAX, HybridClock, Now, Stamp};
 
 impl Gossip {
     /// Resets this member's generation (its start time) if that lies far in the future and there are no live
@@ -45,10 +45,14 @@ impl Gossip {
         if clock.is_ahead(now.wall) { Stamp::at(now.wall) } else { clock }
     }
 
-    /// Moves the hybrid logical clock past `seen`, which came with a message, and returns the clock's newest stamp.
-    pub fn advance_clock(&mut self, seen: Stamp) -> Stamp {
-        self.store.clock.adopt(seen);
-        self.store.clock.newest()
+    /// This member's hybrid logical clock, which the host shares with its message streams (`M23`).
+    pub fn hybrid_clock(&self) -> &HybridClock {
+        &self.store.clock
+    }
+
+    /// The message that accompanies the application's messages in a datagram or frame (`M23`).
+    pub(super) fn hybrid_clock_message(&self) -> Message {
+        Message::HybridClock(self.store.clock.newest())
     }
 
     /// Occasionally sends this member's wall clock with a heartbeat acknowledgement. Heartbeats flow in only

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::outbound::datagram_bytes;
 use super::{Gossip, check_tags};
 use crate::shared::budget::Class;
 use crate::shared::member::{Liveness, Member, MemberId, Tags, has_tags};
 use crate::shared::messenger_interface::{FromEngine, Peer, ToEngine, View};
 use crate::shared::output::CallError;
-use crate::shared::wire::{Message, message_bytes};
+use crate::shared::wire::Message;
 use crate::time::{Now, Wall};
 
 /// The topic on which the `keys install` command distributes encryption keys; also defined in
@@ -121,7 +122,7 @@ impl Gossip {
                 }
                 let has_key =
                     matches!(&message, Message::DirectTo { topic, .. } if &**topic == OPERATOR_TOPIC);
-                if !has_key && self.fits_in_datagram_to(to, message_bytes(&message)) {
+                if !has_key && self.fits_in_datagram_to(to, datagram_bytes(&message)) {
                     self.post(to, message, Class::Entries);
                 } else {
                     self.transfer.send(now, to, message, &self.member_table);

@@ -16,7 +16,7 @@ use crate::shared::output::{Output, StreamId};
 use crate::shared::record::{RumorId, Tree};
 use crate::shared::wire::{
     self, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_RELAYS,
-    HEADER_STALE, HEADER_UNREADY, Header, Message, STATEMENTS_MAX,
+    HEADER_STALE, HEADER_UNREADY, HYBRID_CLOCK_BYTES, Header, Message, STATEMENTS_MAX,
 };
 use crate::time::{Mono, Now};
 
@@ -176,7 +176,7 @@ impl Gossip {
     }
 
     fn queue_message(&mut self, to: SocketAddr, bound_to: Option<MemberId>, message: Message, class: Class) {
-        let bytes = wire::message_bytes(&message);
+        let bytes = datagram_bytes(&message);
         if bytes > self.config.base_max_payload() && bytes > self.max_payload_to(to) {
             for part in self.split_message(message) {
                 self.queue_message(to, bound_to, part, class);
@@ -327,6 +327,9 @@ impl Gossip {
             return;
         }
         messages.iter().for_each(|message| self.expedite_for_caller(now, message));
+        if messages.iter().any(Message::is_from_application) {
+            messages.push(self.hybrid_clock_message());
+        }
         messages.sort_by_key(order_in_datagram);
         if let Some(bytes) = self.encode(messages) {
             self.transmit_bound(to, bound_to, bytes);
@@ -367,6 +370,11 @@ impl Gossip {
         self.traffic.frame_bytes_sent += bytes.len() as u64;
         self.ready.push_back(ReadyOutput::Frame(stream, bytes));
     }
+}
+
+/// The room that a message needs in a datagram. A message of the application also needs room for the clock (`M23`).
+pub(super) fn datagram_bytes(message: &Message) -> usize {
+    wire::message_bytes(message) + if message.is_from_application() { HYBRID_CLOCK_BYTES } else { 0 }
 }
 
 /// The sort key of a message within a datagram. Messages that need an immediate response come first, followed

@@ -6,7 +6,8 @@
 //!
 //! The messenger depends on the engine for membership and datagrams. The engine supplies the live members
 //! ([`View`]), reports departures and received datagrams ([`FromEngine`]), and sends messages that the
-//! messenger's streams have not delivered ([`ToEngine`]).
+//! messenger's streams have not delivered ([`ToEngine`]). The host also connects the engine's hybrid logical
+//! clock (`Gossip::hybrid_clock`) to the messenger's streams (`M23`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;

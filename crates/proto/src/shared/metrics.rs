@@ -334,7 +334,7 @@ counters! {
 }
 
 /// Message kinds below this number have their own counters. All others count as kind 0.
-pub const KINDS: usize = 113;
+pub const KINDS: usize = 114;
 
 /// How many messages of each kind were sent and received.
 #[derive(Clone, Copy, PartialEq, Debug)]

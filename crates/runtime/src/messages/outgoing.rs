@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use hearsay_messages::{Chunk, Frame, Malformed, clock, hello};
+use hearsay_messages::{Chunk, Malformed, hello};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::messenger_interface::Peer;
-use hearsay_proto::time::Stamp;
 use hearsay_proto::wire::{HEADER_BYTES, Header};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -69,8 +68,6 @@ struct Writer {
     is_full: bool,
     /// Whether the kernel may be waiting for more frames before it transmits the last ones.
     is_corked: bool,
-    /// The last stamp that was sent on this stream.
-    sent_stamp: Stamp,
 }
 
 /// A message stream that this member opened to a peer.
@@ -101,6 +98,7 @@ impl Writer {
         {
             let mut messenger = lock(&messages.messenger);
             let now = messages.shared.mono();
+            messenger.set_stamp(messages.clock.newest());
             while pieces < READY_BATCHES_MAX && bytes < READY_BYTES_MAX && frames.len() < FRAMES_PER_FILL_MAX
             {
                 let Some(frame) = messenger.next_frame(now, out.to, out.stream) else { break };
@@ -111,10 +109,6 @@ impl Writer {
             if messenger.is_urgent() {
                 messages.tick_wanted.notify_one();
             }
-        }
-        let stamp = Stamp(messages.shared.newest_stamp.load(Ordering::Acquire));
-        if !frames.is_empty() && std::mem::replace(&mut self.sent_stamp, stamp) < stamp {
-            frames.insert(0, Frame { head: clock(stamp), chunk: None });
         }
         let header = messages.header(out.me);
         let has_chunks = frames.iter().any(|frame| frame.chunk.is_some());
@@ -318,8 +312,8 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     };
     let _open = OpenStreamGuard::new(&messages.shared);
     let me = MemberId(sealer.id);
-    let (ready, sent_stamp) = (VecDeque::new(), Stamp(0));
-    let writer = Writer { sealer, ready, written_bytes: 0, is_full: false, is_corked: false, sent_stamp };
+    let writer =
+        Writer { sealer, ready: VecDeque::new(), written_bytes: 0, is_full: false, is_corked: false };
     let (wake_task, closing) = (Notify::new(), AtomicBool::new(false));
     let out = Arc::new(OutgoingStream {
         to: peer.id,

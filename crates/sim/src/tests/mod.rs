@@ -4,6 +4,7 @@ mod budget;
 mod bulk;
 mod busy;
 mod busy_deletes;
+mod causality;
 mod comparisons;
 mod distance;
 mod ephemeral;

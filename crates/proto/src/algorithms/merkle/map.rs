@@ -345,11 +345,8 @@ impl Node {
                     _ => Change::None,
                 },
                 Err(place) => {
-                    let entry = Entry {
-                        key_hash: *key_hash,
-                        value_hash: *value_hash,
-                        key: SmallVec::from(key),
-                    };
+                    let entry =
+                        Entry { key_hash: *key_hash, value_hash: *value_hash, key: SmallVec::from(key) };
                     reserve_entry(entries);
                     entries.insert(place, entry);
                     if entries.len() > LEAF_ENTRIES_MAX && depth < DEPTH_MAX {

@@ -1,8 +1,10 @@
 //! Tests members whose clocks differ, were corrected, or were paused.
 
+use super::network::config;
 use super::*;
 use crate::replication::acks::Target;
-use crate::shared::wire::PolledKey;
+use crate::shared::messenger_interface::{FromEngine, ToEngine};
+use crate::shared::wire::{AnswerStatus, PolledKey};
 use crate::state::store::RefusedEntry;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -222,5 +224,48 @@ fn member_whose_clock_jumps_back_does_not_blame_its_timestamps() {
     for _ in 0..15 {
         assert_eq!(world.hosts[2].gossip.stamps_ahead(world.now_of(2)), Duration::ZERO);
         world.run(secs(1));
+    }
+}
+
+#[test]
+fn members_report_a_majority_of_fast_clocks_and_stay_ready() {
+    let mut world = World::new();
+    for (name, ahead_ms) in [("a", 20_000), ("b", 20_000), ("c", 0)] {
+        let host = world.add(name, ahead_ms);
+        if host > 0 {
+            world.join(host, 0);
+        }
+    }
+    world.run(secs(30));
+    let signals = [0, 1, 2].map(|host| world.hosts[host].gossip.health_signals(world.now_of(host)));
+    assert!(matches!(signals[2].clocks[..], [(ClockOff::Own(-20_100..=-19_900), None)]));
+    assert!(signals.iter().all(|signals| signals.joined));
+}
+
+#[test]
+fn messages_of_each_size_advance_the_clock_unless_their_stamp_is_too_far_ahead() {
+    let datagram_max = config().base_max_payload();
+    for bytes in [1, 5_000, 100_000].into_iter().chain(datagram_max - 32..datagram_max) {
+        let payload: Arc<[u8]> = vec![0; bytes].into();
+        let direct = Message::Direct { seq: 1, topic: "t".into(), payload: Arc::clone(&payload) };
+        let answer = Message::Answer { query: 1, status: AnswerStatus::Ok, payload };
+        let mut world = World::joined(2);
+        for (message, ahead_ms) in [(&direct, 4_000), (&answer, 8_000), (&direct, HOUR_MS)] {
+            let (to, stamp) = (world.id(1), Stamp::at(Wall(world.now_of(0).wall.0 + ahead_ms)));
+            let is_delivered = |world: &mut World| {
+                let received = world.hosts[1].gossip.take_for_messenger();
+                received.iter().any(|input| matches!(input, FromEngine::Received { .. }))
+            };
+            world.command(0, |g, now| {
+                g.store.clock.adopt(stamp);
+                g.handle_messenger(now, ToEngine::Send { to, message: message.clone() });
+            });
+            assert!((0..2_000).any(|_| {
+                world.pass(Duration::from_millis(1));
+                is_delivered(&mut world)
+            }));
+            let has_advanced = world.hosts[1].gossip.hybrid_clock().newest() >= stamp;
+            assert_eq!(has_advanced, ahead_ms < HOUR_MS, "{bytes} B, {ahead_ms} ms ahead");
+        }
     }
 }

@@ -29,7 +29,7 @@ use crate::time::{Mono, Now};
 
 use requests::RECORD_STALL_TIMEOUT;
 use serve::{LargeRecordLimiter, PAGE_BYTES, pull_rate};
-use stream::{OutgoingMessage, QueuedItem, Stream, UpstreamState, is_application_message};
+use stream::{OutgoingMessage, QueuedItem, Stream, UpstreamState};
 
 /// Looks up the records that peers request over streams. The engine implements it.
 pub trait StreamSource {
@@ -219,7 +219,7 @@ impl Transfer {
     /// for that peer.
     pub fn send(&mut self, now: Now, to: MemberId, message: Message, member_table: &MemberTable) {
         let address = member_table.profile(to).map(|p| p.address);
-        let address = address.filter(|a| !is_application_message(&message) || self.admits_message_to(*a));
+        let address = address.filter(|a| !message.is_from_application() || self.admits_message_to(*a));
         let stream = address.and_then(|a| self.stream_to(now.mono, a));
         match stream.and_then(|id| Some((id, self.streams.get(&id)?))) {
             Some((_, s)) if s.queue.len() < QUEUED_MESSAGES_MAX && s.has_queued_duplicate(&message) => {}
@@ -239,6 +239,11 @@ impl Transfer {
         let stream =
             member_table.profile(to).and_then(|peer| self.streams.get(self.by_address.get(&peer.address)?));
         stream.is_some_and(|stream| 2 * stream.queue.len() >= QUEUED_MESSAGES_MAX)
+    }
+
+    /// Whether a message of the application is queued on this stream, or has parts left to send.
+    pub fn has_application_messages(&self, stream: StreamId) -> bool {
+        self.streams.get(&stream).is_some_and(|s| s.has_application_messages())
     }
 
     /// Whether a message of the application may occupy the outgoing stream to `address`.

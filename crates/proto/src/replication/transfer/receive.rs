@@ -155,6 +155,7 @@ impl Transfer {
             Message::DirectTo { .. }
             | Message::Answer { .. }
             | Message::Done { .. }
+            | Message::HybridClock(_)
             | Message::History { .. }
             | Message::Coverage { .. }
             | Message::Locks(_)

@@ -25,11 +25,6 @@ pub(super) enum QueuedItem {
     Answer(Message),
 }
 
-/// Whether this is a direct message, a request or an answer, as opposed to a message of the engine.
-pub(super) fn is_application_message(message: &Message) -> bool {
-    matches!(message, Message::DirectTo { .. } | Message::Answer { .. })
-}
-
 /// The record or message that is being sent, in one frame or in parts.
 pub(super) struct OutgoingMessage {
     pub(super) message: Message,
@@ -165,9 +160,9 @@ impl Stream {
     /// Whether a message of the application is queued or being sent.
     pub(super) fn has_application_messages(&self) -> bool {
         let is_one =
-            |o: &QueuedItem| matches!(o, QueuedItem::Push { message, .. } if is_application_message(message));
+            |o: &QueuedItem| matches!(o, QueuedItem::Push { message, .. } if message.is_from_application());
         self.queue.iter().any(is_one)
-            || self.sending.as_ref().is_some_and(|s| is_application_message(&s.message))
+            || self.sending.as_ref().is_some_and(|s| s.message.is_from_application())
     }
 
     /// The unsent bytes of the message that is being sent in parts.

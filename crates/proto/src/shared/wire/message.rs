@@ -34,6 +34,8 @@ pub const HOP_COLD: u8 = 255;
 /// Minimum size of a join request (HELLO), including kind and length. The request is padded with zeros so
 /// that no response to an unknown sender is larger than the request (`J6`).
 pub const HELLO_BYTES: usize = 96;
+/// Size of a HYBRID_CLOCK in a datagram, including kind and length.
+pub const HYBRID_CLOCK_BYTES: usize = 11;
 /// Maximum number of liveness statements in one CLAIMS message.
 pub const STATEMENTS_MAX: usize = 255;
 /// Maximum number of peers that a WELCOME message suggests to a joining member for downloading the state.
@@ -729,10 +731,16 @@ messages! {
         111 "writes_report" WritesReport(report: LogReport),
         /// Answers WRITES_REPORT, once the coordinator has the rows and their entries.
         112 "writes_copied" WritesCopied(report: LogReport),
+        /// Accompanies DIRECT_TO and ANSWER with the newest stamp of the sender's clock (`M23`). 11 B.
+        113 "hybrid_clock" HybridClock(stamp: Stamp),
     }
 }
 
 impl Message {
+    /// Whether this is a direct message, a request or an answer, as opposed to a message of the engine.
+    pub fn is_from_application(&self) -> bool {
+        matches!(self, Message::DirectTo { .. } | Message::Answer { .. })
+    }
     /// Creates a RECORD that carries an entry.
     pub fn entry(hop: u8, entry: Arc<Entry>) -> Message {
         Message::Record { hop, record: Record::Entry(entry) }

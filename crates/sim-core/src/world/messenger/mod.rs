@@ -17,7 +17,7 @@ use hearsay_proto::member::MemberId;
 use hearsay_proto::messenger_interface::{Peer, VIEW_INTERVAL_MIN, VIEW_TTL, changes_view};
 use hearsay_proto::output::Payload;
 use hearsay_proto::rng::Rng;
-use hearsay_proto::time::Mono;
+use hearsay_proto::time::{Mono, Stamp};
 use hearsay_proto::wire::{self, HEADER_BYTES, Header};
 use hearsay_proto::{Event, Gossip};
 
@@ -54,9 +54,9 @@ pub(super) struct HostMessenger {
     view_read_at: Option<Mono>,
 }
 
-/// Collects the messages that the subscribers of a host receive.
+/// Collects the messages that the subscribers of a host receive, and the stamps for its clock.
 #[derive(Default)]
-struct Inbox(Vec<Event>, Vec<RequestEvent>);
+struct Inbox(Vec<Event>, Vec<RequestEvent>, Vec<Stamp>);
 
 impl Sink for Inbox {
     fn message(&mut self, from: &str, topic: &str, payload: &[u8]) {
@@ -71,6 +71,10 @@ impl Sink for Inbox {
 
     fn exchange_event(&mut self, told: ExchangeEvent<'_>) {
         self.1.push(RequestEvent::from(told));
+    }
+
+    fn stamp(&mut self, stamp: Stamp) {
+        self.2.push(stamp);
     }
 }
 
@@ -426,6 +430,10 @@ impl World {
             return;
         }
         let now = self.clock(opener.host).mono;
+        let stamp = self.gossip(opener.host).map(|gossip| gossip.hybrid_clock().newest());
+        if let Some((messenger, stamp)) = self.messenger_at(opener).zip(stamp) {
+            messenger.set_stamp(stamp);
+        }
         while self.message_streams.all.get(&stream).is_some_and(|own| own.bytes < self.window_bytes()) {
             let frame = self
                 .messenger_at(opener)
@@ -668,6 +676,9 @@ impl World {
 
     fn hand_out(&mut self, host: usize, inbox: Inbox) {
         let at = self.now;
+        if let Some(gossip) = self.gossip(host) {
+            inbox.2.iter().for_each(|stamp| _ = gossip.hybrid_clock().observe(self.clock(host).wall, *stamp));
+        }
         for event in &inbox.0 {
             let Event::BroadcastReceived { from, topic, payload } = event else { continue };
             let start = || String::from_utf8_lossy(payload.get(..12).unwrap_or(payload)).into_owned();

@@ -334,5 +334,6 @@ fn holder_writes_messages(member: MemberId) -> [Message; 8] {
         Message::WritesAbsent(vec![write]),
         Message::WritesReport(report),
         Message::WritesCopied(report),
+        Message::HybridClock(Stamp(0x01a0_c450_6c00_0007)),
     ]
 }
