@@ -1,6 +1,5 @@
 //! Tests members whose clocks differ, were corrected, or were paused.
 
-use super::network::config;
 use super::*;
 use crate::replication::acks::Target;
 use crate::shared::messenger_interface::{FromEngine, ToEngine};
@@ -244,7 +243,7 @@ fn members_report_a_majority_of_fast_clocks_and_stay_ready() {
 
 #[test]
 fn messages_of_each_size_advance_the_clock_unless_their_stamp_is_too_far_ahead() {
-    let datagram_max = config().base_max_payload();
+    let datagram_max = network::config().base_max_payload();
     for bytes in [1, 5_000, 100_000].into_iter().chain(datagram_max - 32..datagram_max) {
         let payload: Arc<[u8]> = vec![0; bytes].into();
         let direct = Message::Direct { seq: 1, topic: "t".into(), payload: Arc::clone(&payload) };

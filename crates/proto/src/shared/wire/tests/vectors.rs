@@ -179,6 +179,7 @@ fn messages() -> Vec<Message> {
         Message::LoopbackRejected { remote: four.1 },
         Message::RumorPoll,
         Message::DirectTo { to: id, seq, topic, payload },
+        Message::HybridClock(Stamp(0x01a0_c450_6c00_0007)),
         Message::Reserve { key_hash: 7, stamp: Stamp(9 << 16), held: None },
         Message::Reserved {
             key_hash: 7,
@@ -334,6 +335,5 @@ fn holder_writes_messages(member: MemberId) -> [Message; 8] {
         Message::WritesAbsent(vec![write]),
         Message::WritesReport(report),
         Message::WritesCopied(report),
-        Message::HybridClock(Stamp(0x01a0_c450_6c00_0007)),
     ]
 }
