@@ -55,6 +55,15 @@ pub struct Host {
     streams: BTreeMap<StreamId, (usize, StreamId)>,
 }
 
+impl Host {
+    pub fn save(&mut self, writes: Vec<Write>) {
+        let disk = self.disk.as_mut().unwrap();
+        for row in writes {
+            _ = if row.is_removal() { disk.remove(&row.key()) } else { disk.insert(row.key(), row) };
+        }
+    }
+}
+
 /// A cluster of engines on a simulated network. Time advances only when the test runs it.
 pub struct World {
     pub mono: Mono,
@@ -269,14 +278,7 @@ impl World {
                 }
                 Output::RefreshLivenessConnections | Output::CheckPorts(_) | Output::CheckSeed(_) => {}
                 Output::Persist(batch) => {
-                    let disk = self.hosts[host].disk.as_mut().unwrap();
-                    for row in batch.writes {
-                        _ = if row.is_removal() {
-                            disk.remove(&row.key())
-                        } else {
-                            disk.insert(row.key(), row)
-                        };
-                    }
+                    self.hosts[host].save(batch.writes);
                     self.put(DELAY, host, Packet::Saved(batch.seq));
                 }
                 Output::Close { stream } => {

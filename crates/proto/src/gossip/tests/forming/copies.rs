@@ -12,11 +12,23 @@ fn with_copy() -> World {
     world
 }
 
+/// Starts the fourth host as the runtime does, which saves a batch before it joins.
+fn boot_copy(world: &mut World, seeds: &[usize]) {
+    world.spawn(3, config());
+    let (now, seeds) = (world.now_of(3), world.seeds(seeds));
+    let batch = world.hosts[3].gossip.persist_own(now);
+    world.hosts[3].save(batch.writes);
+    world.command(3, |g, now| {
+        g.handle_persisted(batch.seq);
+        g.join(now, seeds);
+    });
+}
+
 #[test]
 fn a_copy_without_seeds_never_contacts_the_original_cluster() {
     let mut world = with_copy();
     for start in ["first", "second"] {
-        world.boot(&[3], &[]);
+        boot_copy(&mut world, &[]);
         world.locks(3, secs(30));
         world.run(secs(30));
         assert_eq!((world.hosts[3].gossip.live_count(), world.hosts[3].sent), (1, 0), "{start} start");
@@ -30,7 +42,7 @@ fn a_moved_directory_joins_through_its_seeds_and_saves_its_peers_again() {
     world.stop(2);
     for (key, seeds) in [(b"1", &[0][..]), (b"2", &[])] {
         world.command(0, |g, now| g.set(now, key, b"v"[..].into(), None)).unwrap();
-        world.boot(&[3], seeds);
+        boot_copy(&mut world, seeds);
         world.run_until(secs(15), |world| world.hosts[3].gossip.is_ready());
         assert!(world.hosts[3].gossip.get(world.now_of(3), key).is_some());
         world.run(secs(15));
