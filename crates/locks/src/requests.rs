@@ -30,7 +30,7 @@ pub struct Request {
     pub is_try_lock: bool,
     /// The lock's current holder, as last reported by the coordinator.
     pub holder: Option<MemberId>,
-    /// When to next send the request (LOCK) or its release (DONE) to the coordinator.
+    /// When to next send the request (LOCK) or its release (DONE) to the coordinator; 0 before the first try.
     pub resend_at: Time,
     pub tries: u32,
 }
@@ -62,6 +62,8 @@ pub struct RequestTable {
     pub held: BTreeSet<u64>,
     /// Requests whose current state the coordinator has not acknowledged, by resend time.
     pub unacked: BTreeSet<(Time, u64)>,
+    /// How many of those have been sent.
+    in_flight: usize,
     /// Waiting requests, by timeout.
     pub waiting: BTreeSet<(Time, u64)>,
     pub checksum: u64,
@@ -74,6 +76,7 @@ impl RequestTable {
         }
         if request.is_unacked() {
             self.unacked.insert((request.resend_at, id));
+            self.in_flight += usize::from(request.resend_at > 0);
         }
         if request.is_waiting() {
             self.waiting.insert((request.until, id));
@@ -85,7 +88,9 @@ impl RequestTable {
     pub fn take(&mut self, id: u64) -> Option<Request> {
         let request = self.all.remove(&id)?;
         self.held.remove(&id);
-        self.unacked.remove(&(request.resend_at, id));
+        if self.unacked.remove(&(request.resend_at, id)) {
+            self.in_flight -= usize::from(request.resend_at > 0);
+        }
         self.waiting.remove(&(request.until, id));
         self.checksum = self.checksum.wrapping_sub(request.checksum_part(id));
         Some(request)
@@ -100,6 +105,16 @@ impl RequestTable {
 
     pub fn state(&self, id: u64) -> Option<RequestState> {
         self.all.get(&id).map(|request| request.state)
+    }
+
+    /// The next request to send, and when it is due. Only retries are due while `window` requests are in flight.
+    pub fn next_unacked(&self, window: usize) -> Option<(Time, u64)> {
+        let due_from = Time::from(self.in_flight >= window);
+        self.unacked.range((due_from, 0)..).next().copied()
+    }
+
+    pub fn has_unsent(&self) -> bool {
+        self.unacked.len() > self.in_flight
     }
 
     pub fn drop_finished(&mut self) {

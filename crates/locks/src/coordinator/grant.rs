@@ -1,6 +1,6 @@
 //! Grants locks. Each lock has a FIFO queue of waiting requests, and each grant gets a new fencing token.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use hearsay_base::MemberId;
 
@@ -26,6 +26,10 @@ const UNTHROTTLED_SCAN_KEYS_MAX: usize = 64;
 /// How the interval between scans of pending grants grows: microseconds per lock, and the maximum interval.
 const GRANT_SCAN_INTERVAL: (Time, Time) = (20, 100 * MS);
 
+/// Maximum grants that one scan resends to a member. If thousands are unconfirmed, the member is probably still
+/// reading them, and copies would queue ahead of its lease renewals.
+const RESENT_GRANTS_MAX: usize = 128;
+
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Holder {
     pub member: MemberId,
@@ -47,8 +51,8 @@ impl Holder {
 pub struct Lock {
     pub holder: Option<Holder>,
     pub(super) queue: VecDeque<(MemberId, u64)>,
-    /// When the first and the latest liveness check (CALL) were sent to the member at the head of the queue.
-    pub(super) called_at: Option<(Time, Time)>,
+    /// Since when the member at the head of the queue must answer a liveness check (CALL).
+    pub(super) called_at: Option<Time>,
 }
 
 impl Coordinator {
@@ -145,7 +149,7 @@ impl Coordinator {
                     WAITER_SILENCE_MAX + context.voter_timeout(0, 1).min(context.config.beat / 2);
                 if context.now > session.received_at + silence_max {
                     let round_trip = context.round_trips.to(member);
-                    let (since, last) = lock.called_at.unwrap_or((context.now, 0));
+                    let since = *lock.called_at.get_or_insert(context.now);
                     if context.now >= since + round_trip.timeout_micros(WAITER_RESPONSE_TIMEOUT, 3) {
                         lock.queue.pop_front();
                         lock.called_at = None;
@@ -153,8 +157,8 @@ impl Coordinator {
                         context.send(member, Body::Ended { request });
                         continue;
                     }
-                    if context.now >= last + context.config.retry_delay(0, round_trip) {
-                        lock.called_at = Some((since, context.now));
+                    if context.now >= session.called_at + context.config.retry_delay(0, round_trip) {
+                        session.called_at = context.now;
                         context.send(member, Body::Call { request });
                     }
                     return;
@@ -194,6 +198,7 @@ impl Coordinator {
             return;
         }
         self.resent_at = context.now;
+        let mut resent = BTreeMap::<MemberId, usize>::new();
         for key in self.unconfirmed.clone() {
             context.keys_visited += 1;
             let Some(holder) = self.locks.get_mut(&key).and_then(|l| l.holder.as_mut()) else {
@@ -208,6 +213,11 @@ impl Coordinator {
                 continue;
             }
             let Some(session) = self.sessions.get_mut(&holder.member) else { continue };
+            let count = resent.entry(holder.member).or_default();
+            if *count == RESENT_GRANTS_MAX {
+                continue;
+            }
+            *count += 1;
             holder.unconfirmed = Some((context.now, times + 1));
             session.expires_at = session.expires_at.max(session.received_at + session_ttl(context.config));
             let (request, token) = (holder.request, holder.token);

@@ -21,6 +21,8 @@ pub struct Session {
     pub(super) client_time: Time,
     /// When the member's last message arrived.
     pub(super) received_at: Time,
+    /// When the member was last sent a liveness check (CALL). One check serves all its requests.
+    pub(super) called_at: Time,
     /// When the member's session lease expires. Until then, the member may believe that it holds its locks. 0
     /// if the member was never granted a lock or sent a lease extension.
     pub(super) expires_at: Time,

@@ -26,6 +26,9 @@ const EVENT_LOOP_REPORTS_PER_TIMEOUT: Time = 8;
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 /// How long after it has met its first peer a member delays its first request for liveness connections (`L26`).
 const WITNESS_TIMEOUT: Time = SECOND;
+/// Maximum unacknowledged requests and releases in flight to a near coordinator. Thousands, with their retries,
+/// would queue ahead of the messages that renew its lease.
+const SEND_WINDOW: usize = 512;
 
 /// The first request number of a process: 20 bits of its random ID. A grant that was in flight to an earlier process
 /// at the same address then matches no request, even if both were equally old (`L10`).
@@ -284,6 +287,21 @@ impl Locks {
         }
     }
 
+    /// Replaces the releases that wait for the send window with one SYNC, at a renewal or before an exit. The
+    /// end of the session would free those locks too, but without their writes (`L35`).
+    pub(super) fn flush_releases(&mut self) {
+        if self.has_unsent() && !self.client.needs_sync {
+            (self.client.needs_sync, self.client.sync_sent_at) = (true, 0);
+            self.tick_client();
+        }
+    }
+
+    /// [`SEND_WINDOW`], which grows with the round trip so that distance does not lower the rate.
+    fn send_window(&self) -> usize {
+        let retry_delay = self.config.retry_delay(0, self.coordinator_round_trip());
+        SEND_WINDOW * (retry_delay / self.config.retry.max(1)).max(1) as usize
+    }
+
     /// Interval between retries to a coordinator that does not respond.
     fn retry_interval(&self) -> Time {
         let waited = self.client.unanswered_since.map_or(0, |since| self.now.saturating_sub(since));
@@ -368,7 +386,7 @@ impl Locks {
         } else {
             self.send_unacked_requests(coordinator);
             if !self.client.is_empty() && self.coordinator.is_none() && self.now >= self.next_heartbeat_at() {
-                self.send_beat(coordinator);
+                if self.has_unsent() { self.flush_releases() } else { self.send_beat(coordinator) }
             }
         }
         if self.now >= self.silence_report_at() {
@@ -398,7 +416,7 @@ impl Locks {
         // A failover between far voters takes longer, so the holder keeps more of its lease in reserve.
         let beat = self.agreed_times().beat;
         let beat = beat.saturating_sub(self.voter_timeout(0, 6)).max(beat / 8);
-        let every = if client.holds_any_lock() { beat } else { self.config.poll };
+        let every = if client.holds_any_lock() || self.has_unsent() { beat } else { self.config.poll };
         let every = if client.is_beat_pending { self.retry_interval() } else { every };
         // Each grant extends the session lease, so a member that takes one lock after another could skip
         // heartbeats forever. It must still send one now and then, because a heartbeat carries the checksum
@@ -463,8 +481,11 @@ impl Locks {
     /// Sends each lock request (LOCK) and release (DONE) that the coordinator has not acknowledged, retrying
     /// with exponential backoff.
     fn send_unacked_requests(&mut self, coordinator: MemberId) {
-        let round_trip = self.coordinator_round_trip();
-        while let Some((due, id)) = self.client.requests.unacked.first().copied()
+        if self.client.requests.unacked.is_empty() {
+            return;
+        }
+        let (round_trip, window) = (self.coordinator_round_trip(), self.send_window());
+        while let Some((due, id)) = self.client.requests.next_unacked(window)
             && due <= self.now
         {
             let at = self.client.next_timestamp(self.now);
@@ -557,8 +578,10 @@ impl Locks {
         }
         self.client.is_beat_pending = false;
         if sync {
-            self.client.needs_sync = true;
-            self.client.sync_sent_at = 0;
+            // The last SYNC already covers older messages, of which hundreds can get this answer.
+            if at == 0 || at >= self.client.synced_at {
+                (self.client.needs_sync, self.client.sync_sent_at) = (true, 0);
+            }
             return;
         }
         if at >= self.client.synced_at && self.client.is_sync_pending && self.client.sync_sent_at > 0 {
@@ -671,7 +694,7 @@ impl Locks {
         if client.needs_sync {
             at = at.min(client.sync_sent_at + self.retry_interval());
         } else {
-            at = at.min(client.requests.unacked.first().map_or(Time::MAX, |(due, _)| *due));
+            at = at.min(client.requests.next_unacked(self.send_window()).map_or(Time::MAX, |(due, _)| due));
             if self.coordinator.is_none() {
                 at = at.min(self.next_heartbeat_at());
             }

@@ -9,6 +9,8 @@ mod explore;
 mod far_failover;
 mod forced_term;
 mod leave;
+#[cfg(test)]
+mod mass_release_tests;
 mod merge;
 mod non_voter;
 mod offer;
@@ -226,6 +228,11 @@ impl Locks {
 
     pub fn holds_any(&self) -> bool {
         self.client.holds_any_lock()
+    }
+
+    /// Whether any request or release waits for the send window.
+    pub fn has_unsent(&self) -> bool {
+        self.client.requests.has_unsent()
     }
 
     /// Whether this member has no requests and knows no group, so that it has nothing to do.
