@@ -37,6 +37,7 @@
  * | `event-loop-blocked` | An atomic update keeps waiting, because this member's event loop is blocked. | Add CPU, or move long computations to a worker thread. |
  * | `exit-refuted` | A member that counted as exited has answered, so a lock may have had two holders. | Remove only members that have stopped. Check for a service mesh (docs/production/kubernetes.md#service-meshes). |
  * | `no-lock-quorum` | No lock can be granted, because most voters, a seed or a former voter's directory is missing. | Bring them back, or run the command in `remedy` (docs/production/recovery.md). |
+ * | `lock-writes-missing` | Lock calls have waited over 5 s for the writes of an earlier holder, which is named. | Check TCP and the bandwidth between both members. Stop the writer if several members name it. |
  * | `state-behind` | This member has not caught up with most of its peers for 30 s, so reads can be stale. | Fix other problems first. Then add CPU or bandwidth, or write less. |
  * | `high-latency` | The round trip to another member is over 450 ms, so calls may time out. | Check the network path and the CPU load. |
  * | `detection-delayed` | This member of a large cluster is short of CPU, and detects lost hosts later. | Add CPU, or check for throttling. |
@@ -111,6 +112,7 @@ export type ProblemCode =
   | 'jobs-stopped'
   | 'members-full'
   | 'no-lock-quorum'
+  | 'lock-writes-missing'
   | 'quorum-at-risk'
   | 'voters-without-storage'
   | 'only-seed'

@@ -205,6 +205,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `no lock can be granted without a quorum: ${found.detail}`,
     missingVoterRemedy(found),
   ],
+  'lock-writes-missing': ({ member, facts }) => [
+    `lock calls have waited ${formatDuration(facts.waitedMs)} for writes that ${member} made under those locks`,
+    `Check TCP and the bandwidth between ${member} and this member. If several members report ${member}, repair it or stop it. Stopping it frees the locks, but loses the writes that it has not sent.`,
+  ],
   'voters-without-storage': ({ detail }) => [
     `this member has \`storage\`, but some voters have none, so locks can need an operator after a crash of all members: ${detail}`,
     'Set `storage` on these members too, or keep them from voting with `locks: { voter: false }`.',

@@ -301,8 +301,8 @@ impl EventQueue {
                                    failover of the lock coordinator; try again";
                         ("ERR_HEARSAY_TIMEOUT", why.to_owned())
                     }
-                    // `MISSING_WRITES` in `ts/coordination/lock.ts`, which repeats the request.
-                    LockRefusal::MissingWrites => ("MISSING_WRITES", String::new()),
+                    // `MISSING_WRITES` in `ts/coordination/lock.ts`, which repeats the request and words the error.
+                    LockRefusal::MissingWrites(writer) => ("MISSING_WRITES", writer.as_deref().unwrap_or_default().to_owned()),
                     LockRefusal::OversizedWrite { bytes_max } => {
                         let why = format!(
                             "an earlier holder wrote a value that exceeds limits.valueBytesMax of this member \

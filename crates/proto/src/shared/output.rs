@@ -324,8 +324,8 @@ pub enum LockRefusal {
     /// The lock coordinator has too many open lock requests.
     Full,
     /// This member was granted the lock, but has returned it because it lacks writes of earlier holders (`L35`).
-    /// The caller should repeat the request.
-    MissingWrites,
+    /// Contains the writer's name, if known. The caller should repeat the request.
+    MissingWrites(Option<Arc<str>>),
     /// This member has returned the lock, because an earlier holder wrote a value that exceeds this member's
     /// `limits.valueBytesMax`, which is `bytes_max`.
     OversizedWrite { bytes_max: usize },

@@ -128,6 +128,10 @@ fn add_lock_findings(
         let found = found.with_detail(if mismatch.is_wan { "wan" } else { "lan" });
         findings.push(found.fact("peers", mismatch.peers as f64));
     }
+    let late_writers = shared.with(|gossip, at| gossip.late_lock_writers(at))?;
+    findings.extend(late_writers.into_iter().take(REPORTED_NAMES_MAX).map(|(name, waited)| {
+        finding("lock-writes-missing", false).with_member(Some(name)).fact("waitedMs", ms(waited))
+    }));
     if let Some((size, by)) = signals.exceeded_size {
         findings.push(finding("deployment-size-exceeded", false).with_detail(by).fact("size", size as f64));
     }

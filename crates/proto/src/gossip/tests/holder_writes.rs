@@ -1,11 +1,12 @@
 //! Tests that the holder of a lock has the writes of the earlier holders (`L35`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::network::{World, config};
 use crate::Config;
 use crate::shared::config::Style;
-use crate::shared::member::{HAS_LOCKS, Tags};
+use crate::shared::member::{HAS_LOCKS, REPEATS_RELEASES, Tags};
 use crate::shared::output::{Event, LockRefusal};
 use crate::shared::wire::{Message, kind_name};
 
@@ -67,13 +68,17 @@ fn await_answer(world: &mut World, host: usize, wanted: u64) -> Option<LockRefus
     answer(world, host, wanted).unwrap().err()
 }
 
+fn lacks_writes_of(host: usize) -> Option<LockRefusal> {
+    Some(LockRefusal::MissingWrites(Some(format!("m{host}").into())))
+}
+
 /// Repeats the request if the member has returned the lock, as `cluster.lock` does.
 fn acquire(world: &mut World, host: usize, lock: u128) -> u64 {
     for _ in 0..3 {
         let request = request(world, host, lock);
         match await_answer(world, host, request) {
             None => return request,
-            Some(why) => assert_eq!(why, LockRefusal::MissingWrites),
+            Some(why) => assert!(matches!(why, LockRefusal::MissingWrites(_)), "{why:?}"),
         }
     }
     panic!("host {host} still lacks writes");
@@ -319,7 +324,7 @@ fn without_streams_small_writes_are_passed_on_and_a_large_one_refuses_the_lock()
     let refused = request(&mut world, 2, LOCK);
     world.pass(ms(500));
     assert!(expect_under_lock(&mut world, 1, 1, 2) < PROMPT, "the waiting caller has returned the lock");
-    assert_eq!(await_answer(&mut world, 2, refused), Some(LockRefusal::MissingWrites));
+    assert_eq!(await_answer(&mut world, 2, refused), lacks_writes_of(1));
 }
 
 #[test]
@@ -373,7 +378,7 @@ fn slow_rows_outlive_their_time_only_while_a_caller_reads_them() {
         world.datagram_delay = ms(40);
         for _ in 0..if keeps_reading { 4 } else { 1 } {
             let refused = world.command(2, |g, now| g.lock(now, LOCK, ms(3_000))).unwrap();
-            assert_eq!(await_answer(&mut world, 2, refused), Some(LockRefusal::MissingWrites));
+            assert_eq!(await_answer(&mut world, 2, refused), lacks_writes_of(0));
         }
         world.hosts[2].up = keeps_reading;
         world.pass(ms(8_000));
@@ -461,7 +466,7 @@ fn writes_under_a_longer_hold_are_required_only_once_that_hold_ends() {
     expect_under_lock(&mut world, 2, 20, 2);
     release(&mut world, 1, leading);
     let next = request(&mut world, 2, LOCK + 1);
-    assert_eq!(await_answer(&mut world, 2, next), Some(LockRefusal::MissingWrites));
+    assert_eq!(await_answer(&mut world, 2, next), lacks_writes_of(1));
 }
 
 #[test]
@@ -479,7 +484,7 @@ fn the_next_leader_has_the_writes_that_another_lock_has_passed_over() {
 
 #[test]
 fn unconfirmed_releases_delay_other_locks_only_if_they_are_too_many_to_name() {
-    for (releases, other_lock) in [(2, None), (3, Some(LockRefusal::MissingWrites))] {
+    for (releases, other_lock) in [(2, None), (3, lacks_writes_of(1))] {
         let mut world = cluster_with(3, Style::Pull, |_, _| ());
         // Without streams, the writes cannot arrive.
         world.frame_delay = ms(3_600_000);
@@ -497,7 +502,7 @@ fn unconfirmed_releases_delay_other_locks_only_if_they_are_too_many_to_name() {
             await_answer(&mut world, 0, request)
         };
         assert_eq!(refusal(LOCK + releases), other_lock);
-        (0..releases).for_each(|n| assert_eq!(refusal(LOCK + n), Some(LockRefusal::MissingWrites)));
+        (0..releases).for_each(|n| assert_eq!(refusal(LOCK + n), lacks_writes_of(1)));
     }
 }
 
@@ -522,7 +527,7 @@ fn a_write_that_is_lost_with_its_host_delays_only_its_lock_and_only_until_the_de
     acquire(&mut world, 3, LOCK + 1);
     assert!(world.mono.since(began) < PROMPT);
     let impatient = world.command(3, |g, now| g.lock(now, LOCK, ms(300))).unwrap();
-    assert_eq!(await_answer(&mut world, 3, impatient), Some(LockRefusal::MissingWrites));
+    assert_eq!(await_answer(&mut world, 3, impatient), lacks_writes_of(1));
     world.pass(ms(3_000));
     expect_under_lock(&mut world, 2, 1, 0);
     assert!(!world.hosts[2].gossip.member_table.is_live(world.id(1)));
@@ -575,7 +580,7 @@ fn slow_a_release_outlives_its_coordinator() {
         let is_replaced = |world: &World| world.hosts[next].gossip.locks_term().unwrap().coordinator != old;
         world.run_until(ms(9_000), is_replaced);
         let refused = request(&mut world, next, LOCK);
-        assert_eq!(await_answer(&mut world, next, refused), Some(LockRefusal::MissingWrites), "{releaser}");
+        assert_eq!(await_answer(&mut world, next, refused), lacks_writes_of(releaser));
     }
 }
 
@@ -617,7 +622,7 @@ fn slow_a_stalled_fetch_keeps_its_missing_writes_when_the_writer_releases_more()
         with_lock(&mut world, 1, |world| write(world, 1, 20, 1, 2_000));
         for round in 0..4 {
             let refused = request(&mut world, 2, LOCK);
-            assert_eq!(await_answer(&mut world, 2, refused), Some(LockRefusal::MissingWrites), "{round}");
+            assert_eq!(await_answer(&mut world, 2, refused), lacks_writes_of(1), "{round}");
             world.pass(ms(3_000));
             for release in 0..releases {
                 with_lock(&mut world, 1, |world| {
@@ -651,5 +656,102 @@ fn slow_a_fetch_keeps_a_missing_write_when_it_cannot_read_the_rows_of_a_later_re
     world.cut.clear();
     world.pass(ms(15_000));
     let request = request(&mut world, 2, LOCK);
-    assert_eq!(await_answer(&mut world, 2, request), Some(LockRefusal::MissingWrites));
+    assert_eq!(await_answer(&mut world, 2, request), lacks_writes_of(1));
+}
+
+/// Repeats a request for up to `time`, and releases the lock if it is granted. Returns the last refusal otherwise.
+fn retry_for(world: &mut World, host: usize, lock: u128, time: Duration) -> Option<LockRefusal> {
+    let end = world.mono + time;
+    loop {
+        let request = request(world, host, lock);
+        let refusal = await_answer(world, host, request);
+        release(world, host, request);
+        if refusal.is_none() || world.mono >= end {
+            return refusal;
+        }
+    }
+}
+
+/// The first member leaves. Returns its successor as coordinator.
+fn replace_coordinator(world: &mut World) -> usize {
+    world.command(0, |g, now| g.leave(now, ms(3_000)));
+    world.run_until(ms(5_000), |world| world.hosts[0].gossip.has_left());
+    world.hosts[0].up = false;
+    let coordinator = world.hosts[1].gossip.locks_term().unwrap().coordinator;
+    (1..world.hosts.len()).find(|host| world.id(*host) == coordinator).unwrap()
+}
+
+fn late_writers(world: &mut World, host: usize) -> Vec<String> {
+    world.command(host, |g, now| g.late_lock_writers(now)).iter().map(|(name, _)| name.to_string()).collect()
+}
+
+#[test]
+fn slow_after_a_failover_a_stuck_writer_blocks_only_the_lock_under_which_it_wrote() {
+    let mut roles = std::collections::BTreeSet::new();
+    // Thirteen writes are too many for the release to list.
+    for (members, writer, reader, count) in [(3, 1, 2, 1), (3, 2, 1, 13), (5, 3, 4, 1), (5, 4, 3, 13)] {
+        let mut world = cluster_with(members, Style::Pull, |_, _| ());
+        world.frame_delay = ms(3_600_000);
+        with_lock(&mut world, writer, |world| write(world, writer, count, 1, 2_000));
+        let other = acquire(&mut world, writer, LOCK + 1);
+        world.command(writer, |g, now| g.set(now, b"small", vec![1].into(), None)).unwrap();
+        release(&mut world, writer, other);
+        let coordinator = replace_coordinator(&mut world);
+        roles.insert((coordinator == writer, coordinator == reader));
+        assert_eq!(retry_for(&mut world, reader, LOCK, ms(1_000)), lacks_writes_of(writer));
+        assert_eq!(retry_for(&mut world, reader, LOCK + 1, ms(12_000)), None, "{members}, {writer}");
+        assert_eq!(retry_for(&mut world, reader, LOCK, ms(30_000)), lacks_writes_of(writer));
+        assert_eq!(retry_for(&mut world, reader, LOCK + 2, Duration::ZERO), None);
+    }
+    assert!(roles.contains(&(true, false)) && roles.contains(&(false, true)), "{roles:?}");
+}
+
+#[test]
+fn slow_after_a_failover_all_locks_keep_waiting_for_a_stuck_writer_that_repeats_no_releases() {
+    let mut world = cluster();
+    let old = world.add("m5", 0);
+    world.command(old, |g, now| {
+        g.add_capabilities(HAS_LOCKS);
+        g.member_table.update_me(now.mono, |me| Arc::make_mut(&mut me.profile).revision &= !REPEATS_RELEASES);
+    });
+    world.join(old, 0);
+    world.pass(ms(8_000));
+    world.frame_delay = ms(3_600_000);
+    with_lock(&mut world, old, |world| write(world, old, 1, 1, 2_000));
+    replace_coordinator(&mut world);
+    assert_eq!(retry_for(&mut world, 4, LOCK + 1, ms(30_000)), lacks_writes_of(old));
+}
+
+#[test]
+fn slow_a_stuck_value_that_a_former_coordinator_lists_does_not_block_its_own_releases() {
+    let mut world = cluster();
+    world.frame_delay = ms(3_600_000);
+    with_lock(&mut world, 1, |world| write(world, 1, 1, 1, 2_000));
+    world.pass(PROMPT);
+    world.hosts[0].up = false;
+    let old = world.id(0);
+    world.run_until(ms(9_000), |world| world.hosts[2].gossip.locks_term().unwrap().coordinator != old);
+    world.hosts[0].up = true;
+    world.pass(ms(1_000));
+    for host in [2, 0] {
+        assert_eq!(retry_for(&mut world, host, LOCK + 1, ms(20_000)), None);
+    }
+    let held = acquire(&mut world, 0, LOCK + 1);
+    world.command(0, |g, now| (0..20).for_each(|n| _ = g.set(now, &[n + 1], vec![1].into(), None).unwrap()));
+    release(&mut world, 0, held);
+    assert_eq!(retry_for(&mut world, 2, LOCK + 1, ms(1_000)), None);
+}
+
+#[test]
+fn slow_a_writer_is_reported_only_while_callers_keep_waiting_for_it() {
+    // The first writer is merely late, the second keeps the lock to itself, and the third is stuck.
+    for (delay, reported) in [(400, vec![]), (7_000, vec!["m1"]), (3_600_000, vec!["m1"])] {
+        let mut world = cluster_with(3, Style::Pull, |_, _| ());
+        world.frame_delay = ms(delay);
+        with_lock(&mut world, 1, |world| write(world, 1, 1, 1, 2_000));
+        compete(&mut world, [1, 2], 1, ms(9_000));
+        assert_eq!(late_writers(&mut world, 2), reported, "{delay} ms");
+        world.pass(ms(15_000));
+        assert_eq!(late_writers(&mut world, 2), [""; 0]);
+    }
 }

@@ -13,6 +13,8 @@ use crate::time::Mono;
 const ROWS_MAX: usize = 1 << 18;
 /// Maximum lists in a LOCKS_AFTER.
 const LISTS_PER_MESSAGE_MAX: usize = 2;
+/// Maximum remembered releases with a large value. They fit in one burst of datagrams.
+const LARGE_RELEASES_MAX: usize = 512;
 
 /// All held locks share one log, so a write costs the same however many there are.
 #[derive(Default)]
@@ -27,6 +29,10 @@ pub struct OwnWrites {
     holds: BTreeMap<u64, u64>,
     /// The releases that the coordinator has not confirmed, by request.
     unconfirmed: Timed<u64, WriteList>,
+    /// The position of the newest write that is too large for a datagram.
+    large_at: u64,
+    /// The recent releases with such a write, by request.
+    large_releases: Timed<u64, WriteList>,
     /// The peers that are reading the log in several parts, and the position that each has reached.
     readers: Timed<MemberId, u64>,
     trim_from: Mono,
@@ -56,6 +62,16 @@ impl OwnWrites {
             member: me,
             required: Required::Write(write),
         });
+    }
+
+    /// Records that the newest write is too large for a datagram.
+    pub fn mark_large(&mut self) {
+        self.large_at = self.end;
+    }
+
+    /// The recent releases whose writes need a stream, and can therefore get stuck.
+    pub fn large_releases(&self) -> impl Iterator<Item = &WriteList> {
+        self.large_releases.iter().map(|(_, release)| release)
     }
 
     /// Adds the rows that this member has collected as coordinator, as if it had written and released them.
@@ -99,7 +115,14 @@ impl OwnWrites {
             self.deferred.append(row, u64::MAX);
         }
         self.released_until = self.end;
-        Some(WriteList { log: LogId { owner: me, scope }, after: 0, until: self.end, rows })
+        let release = WriteList { log: LogId { owner: me, scope }, after: 0, until: self.end, rows };
+        if self.large_at > began {
+            self.large_releases.insert(request, now + RETENTION, release.clone());
+            if self.large_releases.len() > LARGE_RELEASES_MAX {
+                self.large_releases.take_due(Mono::FAR);
+            }
+        }
+        Some(release)
     }
 
     /// The position of the newest released write, unless all of them have expired.
@@ -163,7 +186,7 @@ impl OwnWrites {
 
     pub fn deadline(&self) -> Mono {
         let oldest = self.log.expires_at().min(self.deferred.expires_at());
-        oldest.min(self.unconfirmed.deadline()).max(self.trim_from)
+        oldest.min(self.unconfirmed.deadline()).min(self.large_releases.deadline()).max(self.trim_from)
     }
 
     /// Frees what has expired. While replication `is_backlogged`, old writes may not have been sent, so they stay.
@@ -175,6 +198,7 @@ impl OwnWrites {
             let read_by_all = self.readers.iter().map(|(_, position)| *position).min();
             self.log.remove_expired_until(now, read_by_all.unwrap_or(u64::MAX));
             self.deferred.remove_expired(now);
+            while self.large_releases.take_due(now).is_some() {}
         }
     }
 

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::log::Row;
 use super::{DATAGRAM_ROWS_MAX, RETENTION, STALL_TIMEOUT, TRIM_DELAY};
 use crate::rng::Rng;
 use crate::shared::entry::Version;
-use crate::shared::member::{Liveness, MemberId};
+use crate::shared::member::{Liveness, MemberId, REPEATS_RELEASES};
 use crate::shared::member_table::MemberTable;
 use crate::shared::wire::{KeyVersion, LogId, LogScope, Message, Required, WANTED_WRITES_MAX, WriteList};
 use crate::tables::Timed;
@@ -51,6 +52,15 @@ pub struct PullContext<'a> {
     pub abandoned: u64,
 }
 
+impl PullContext<'_> {
+    /// Whether the coordinator has learned from `writer` under which locks it wrote its large values.
+    fn knows_locks_of(&self, writer: MemberId) -> bool {
+        let repeats =
+            |id| self.member_table.profile(id).is_some_and(|it| it.revision & REPEATS_RELEASES != 0);
+        repeats(writer) && self.coordinator.is_some_and(repeats)
+    }
+}
+
 /// A wait for the writes in one log.
 #[derive(Default)]
 struct Pull {
@@ -74,8 +84,12 @@ struct Pull {
     tries: u32,
     /// Whether a request went unanswered. Later ones go to the coordinator too, in case the writer stays silent.
     has_retried: bool,
-    /// Until then, a peer's report counts that it lacks a missing version too.
+    /// The hash of one requested key that is still missing, and when it was first requested.
+    wanted_since: Option<(u64, Mono)>,
+    /// A peer has reported that it lacks a missing version too. That report counts until this time.
     absent_until: Mono,
+    /// When the rows expire that a failover has separated from their locks.
+    orphans_expire_at: Mono,
     progress_at: Mono,
     poll_at: Mono,
     long_poll_at: Mono,
@@ -109,6 +123,15 @@ impl Pull {
         missing.retain(|_, (_, writer)| !self.gives_up(cx, *writer));
         self.missing = missing;
         cx.abandoned += u64::from(before != (self.listed, self.missing.len()));
+    }
+
+    /// The writer of a value that neither this member nor its peers can fetch.
+    fn stuck_writer(&self, cx: &PullContext<'_>) -> Option<MemberId> {
+        let (key_hash, since) = self.wanted_since?;
+        let (_, writer) = self.missing.get(&key_hash)?;
+        let has_other_peers = cx.member_table.live_count() > 2;
+        let peers_lack_it = cx.now < self.absent_until || !has_other_peers;
+        (since + STALL_TIMEOUT <= cx.now && peers_lack_it && !self.is_oversized()).then_some(*writer)
     }
 
     fn retry_interval(&self, cx: &PullContext<'_>) -> Duration {
@@ -158,6 +181,9 @@ impl Pull {
     fn request_versions(&mut self, cx: &mut PullContext<'_>, log: LogId) {
         let mut wanted = BTreeMap::<MemberId, Vec<KeyVersion>>::new();
         self.requested = self.missing.len().min(WANTED_WRITES_MAX);
+        if self.wanted_since.is_none_or(|(key_hash, _)| !self.missing.contains_key(&key_hash)) {
+            self.wanted_since = self.missing.last_key_value().map(|(key_hash, _)| (*key_hash, cx.now));
+        }
         // Anti-entropy starts with the lowest key hashes, and would fetch the same entries at the same time.
         for (&key_hash, &(version, writer)) in self.missing.iter().rev().take(WANTED_WRITES_MAX) {
             wanted.entry(writer).or_default().push(KeyVersion { key_hash, version });
@@ -195,6 +221,8 @@ impl Pull {
 pub struct Pulls {
     /// Each pull is due at its next request.
     running: Timed<LogId, Pull>,
+    /// The running pulls that have lacked a version. After a mass release, thousands of others only await one log.
+    fetching: BTreeSet<LogId>,
     /// For each log, the position up to which this member has the writes. Due when those rows have expired.
     complete: Timed<LogId, u64>,
     trim_from: Mono,
@@ -220,10 +248,14 @@ impl Pulls {
         pulls.clone().any(Pull::is_oversized) && pulls.into_iter().all(is_at_end)
     }
 
-    /// Whether this log refers to a version that other members lack too.
-    pub fn do_peers_lack(&self, now: Mono, log: LogId) -> bool {
-        let writers = self.running.get(&log).into_iter().flat_map(|pull| pull.awaited.keys());
-        writers.filter_map(|id| self.running.get(&LogId::own(*id))).any(|pull| now < pull.absent_until)
+    /// A member for whose writes the pull of this log waits.
+    pub fn awaited_writer(&self, log: LogId) -> Option<MemberId> {
+        let pull = self.running.get(&log)?;
+        if let Some((_, writer)) = pull.missing.values().next_back() {
+            return Some(*writer);
+        }
+        let member = *pull.awaited.keys().next()?;
+        self.awaited_writer(LogId::own(member)).or(Some(member))
     }
 
     pub fn complete_until(&self, log: LogId) -> u64 {
@@ -256,6 +288,11 @@ impl Pulls {
         let Some(pull) = self.running.get_mut(&list.log).filter(continues) else { return false };
         let (me, mut referred) = (cx.member_table.my_id(), Vec::new());
         for row in list.rows.iter().filter(|row| row.position > pull.listed && row.member != me) {
+            let is_inherited = list.log.scope == LogScope::Own && row.member != list.log.owner;
+            if is_inherited || list.log.scope == LogScope::AllLocks {
+                let expires_at = Row::from_wire(cx.now, row, Duration::ZERO).expires_at;
+                pull.orphans_expire_at = pull.orphans_expire_at.max(expires_at);
+            }
             match row.required {
                 Required::Write(write) if (cx.lacks)(write) => {
                     let wanted = pull.missing.entry(write.key_hash).or_insert((write.version, row.member));
@@ -275,6 +312,9 @@ impl Pulls {
             pull.long_poll_at = cx.now;
         }
         pull.record_progress(cx.now);
+        if !pull.missing.is_empty() {
+            self.fetching.insert(list.log);
+        }
         self.running.hasten(list.log, cx.now);
         referred.into_iter().for_each(|(log, until)| self.begin(cx.now, log, until));
         true
@@ -282,7 +322,7 @@ impl Pulls {
 
     /// Handles an entry from a peer. It counts even if the store is full, because waiting would not help.
     pub fn handle_entry(&mut self, now: Mono, key_hash: u64, version: Version) {
-        if !self.running.is_empty() {
+        if !self.fetching.is_empty() {
             self.stop_awaiting(now, key_hash, |wanted, _| wanted <= version);
         }
     }
@@ -291,7 +331,7 @@ impl Pulls {
     pub fn handle_streamed_answer(&mut self, now: Mono, from: MemberId) {
         let is_next_writer =
             |pull: &Pull| pull.missing.values().next_back().is_some_and(|(_, writer)| *writer == from);
-        for log in self.running_logs(is_next_writer) {
+        for log in self.fetching_logs(is_next_writer) {
             let Some(pull) = self.running.get_mut(&log) else { continue };
             pull.streamed = Some((from, now));
         }
@@ -303,7 +343,7 @@ impl Pulls {
         let is_awaited = |wanted: Version| version.is_none_or(|version| wanted <= version);
         let awaits =
             |pull: &Pull| !pull.is_oversized() && pull.missing_version(key_hash).is_some_and(is_awaited);
-        for log in self.running_logs(awaits) {
+        for log in self.fetching_logs(awaits) {
             let Some(pull) = self.running.get_mut(&log) else { continue };
             pull.oversized = pull.missing_version(key_hash).map(|version| KeyVersion { key_hash, version });
             self.running.hasten(log, now);
@@ -313,7 +353,7 @@ impl Pulls {
     /// Handles a peer's report that it lacks these versions. Those that it wrote itself have expired everywhere.
     pub fn handle_absent(&mut self, now: Mono, from: MemberId, versions: &[KeyVersion]) {
         for absent in versions {
-            for log in self.running_logs(|pull| pull.missing.contains_key(&absent.key_hash)) {
+            for log in self.fetching_logs(|pull| pull.missing.contains_key(&absent.key_hash)) {
                 let Some(pull) = self.running.get_mut(&log) else { continue };
                 pull.absent_until = now + STALL_TIMEOUT;
             }
@@ -326,7 +366,7 @@ impl Pulls {
     fn stop_awaiting(&mut self, now: Mono, key_hash: u64, is_settled: impl Fn(Version, MemberId) -> bool) {
         let awaits =
             |pull: &Pull| pull.missing.get(&key_hash).is_some_and(|(v, writer)| is_settled(*v, *writer));
-        for log in self.running_logs(awaits) {
+        for log in self.fetching_logs(awaits) {
             let Some(pull) = self.running.get_mut(&log) else { continue };
             pull.missing.remove(&key_hash);
             pull.requested = pull.requested.saturating_sub(1);
@@ -337,8 +377,8 @@ impl Pulls {
         }
     }
 
-    fn running_logs(&self, filter: impl Fn(&Pull) -> bool) -> Vec<LogId> {
-        self.running.iter().filter(|(_, pull)| filter(pull)).map(|(log, _)| *log).collect()
+    fn fetching_logs(&self, filter: impl Fn(&Pull) -> bool) -> Vec<LogId> {
+        self.fetching.iter().filter(|log| self.running.get(log).is_some_and(&filter)).copied().collect()
     }
 
     /// Continues the pulls that are due. Returns whether any has completed, has failed or is oversized.
@@ -351,8 +391,10 @@ impl Pulls {
                 continue;
             }
             has_outcome = true;
+            self.fetching.remove(&log);
             if log.scope == LogScope::Own {
-                for waiting in self.running_logs(|other| other.awaited.contains_key(&log.owner)) {
+                let waiting = self.running.iter().filter(|(_, other)| other.awaited.contains_key(&log.owner));
+                for waiting in Vec::from_iter(waiting.map(|(log, _)| *log)) {
                     self.running.hasten(waiting, cx.now);
                 }
             }
@@ -364,6 +406,9 @@ impl Pulls {
     fn step(&mut self, cx: &mut PullContext<'_>, log: LogId, pull: &mut Pull) -> Option<Mono> {
         pull.awaited.retain(|member, until| !self.has(LogId::own(*member), *until));
         pull.drop_replaced(cx);
+        if pull.orphans_expire_at <= cx.now {
+            self.drop_stuck_orphans(cx, log, pull);
+        }
         // A failed pull forgets its missing versions, whose rows may have expired by the next grant. While any
         // version is missing, it therefore keeps retrying the rows that it cannot read.
         if !pull.missing.is_empty() {
@@ -377,7 +422,8 @@ impl Pulls {
         }
         if pull.listed >= pull.until && pull.missing.is_empty() {
             if !pull.awaited.is_empty() {
-                return Some(Mono::FAR);
+                let recheck_at = pull.orphans_expire_at.max(cx.now + STALLED_RETRY_INTERVAL);
+                return Some(if log.scope == LogScope::AllLocks { recheck_at } else { Mono::FAR });
             }
             self.record_complete(cx.now, log, pull.listed);
             return None;
@@ -394,6 +440,24 @@ impl Pulls {
         let due = cx.now + pull.retry_interval(cx);
         pull.tries += 1;
         Some(due)
+    }
+
+    /// Stops waiting for a stuck writer where that would block locks that it has never held. Its own locks keep
+    /// waiting, because it has repeated their releases to the new coordinator.
+    fn drop_stuck_orphans(&self, cx: &PullContext<'_>, log: LogId, pull: &mut Pull) {
+        let stuck_writer = |pull: &Pull| pull.stuck_writer(cx).filter(|writer| cx.knows_locks_of(*writer));
+        match log.scope {
+            LogScope::AllLocks => pull.awaited.retain(|member, _| {
+                self.running.get(&LogId::own(*member)).is_none_or(|own| stuck_writer(own) != Some(*member))
+            }),
+            // A former coordinator lists the writes of other members in its own log.
+            LogScope::Own => {
+                if let Some(stuck) = stuck_writer(pull).filter(|writer| *writer != log.owner) {
+                    pull.missing.retain(|_, (_, writer)| *writer != stuck);
+                }
+            }
+            LogScope::Lock(_) => {}
+        }
     }
 
     fn record_complete(&mut self, now: Mono, log: LogId, until: u64) {

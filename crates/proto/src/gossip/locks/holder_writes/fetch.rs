@@ -1,5 +1,6 @@
 //! Exchanges the rows and the entries that a holder or the coordinator lacks (`L35`).
 
+use super::large_releases::is_repeated_release;
 use crate::gossip::Gossip;
 use crate::replication::holder_writes::{DATAGRAM_ROWS_MAX, PullContext, Pulls};
 use crate::shared::budget::Class;
@@ -105,6 +106,9 @@ impl Gossip {
     }
 
     pub(in crate::gossip) fn handle_writes(&mut self, now: Now, list: &WriteList) {
+        if is_repeated_release(list) {
+            return self.record_release(now, list);
+        }
         let is_new = self.with_pulls(now, |pulls, cx| pulls.handle_list(cx, list));
         if is_new && list.log.scope == LogScope::Own && self.coordinates_holder_writes() {
             self.holder_writes.ledger.record_copy(now.mono, list);

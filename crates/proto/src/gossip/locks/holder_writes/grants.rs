@@ -7,6 +7,7 @@ use std::time::Duration;
 use hearsay_locks::types::REQUESTS_MAX;
 
 use super::HolderWrites;
+use super::late_writers::WriterWait;
 use crate::gossip::Gossip;
 use crate::replication::holder_writes::{LIVE_WRITER_TIMEOUT, Pulls};
 use crate::shared::output::{Event, LockRefusal};
@@ -26,9 +27,9 @@ type NeededLogs = BTreeMap<LogId, u64>;
 
 pub(super) struct WithheldGrant {
     token: u64,
-    lock: LogScope,
-    logs: NeededLogs,
-    granted_at: Mono,
+    pub(super) lock: LogScope,
+    pub(super) logs: NeededLogs,
+    pub(super) granted_at: Mono,
 }
 
 /// What remains of the last grant of a lock whose writes did not arrive immediately.
@@ -38,22 +39,23 @@ pub(super) struct Lag {
     /// Until then, this member does not keep the lock while it lacks writes. The other callers thus have the lock
     /// for at least as long as they have waited for this member.
     yields_until: Mono,
+    pub(super) wait: Option<WriterWait>,
 }
 
 impl HolderWrites {
     /// The logs of an earlier grant of `lock` that this member is still fetching.
-    fn unfinished_logs(&self, now: Mono, lock: LogScope) -> NeededLogs {
+    fn unfinished_logs(&self, lock: LogScope) -> NeededLogs {
         let earlier = self.lags.get(&lock).into_iter().flat_map(|lag| &lag.logs);
-        // A writer that cannot send its values must not block the locks that it has never held.
-        let logs = earlier.filter(|(log, _)| log.scope == lock || !self.pulls.do_peers_lack(now, **log));
-        let logs = logs.map(|(log, until)| (*log, *until));
+        let logs = earlier.map(|(log, until)| (*log, *until));
         logs.filter(|(log, until)| self.pulls.is_running(*log) && !self.pulls.has(*log, *until)).collect()
     }
 
     /// Records that this member keeps a lock for up to `wait` without the writes in `logs`.
     fn record_lag(&mut self, now: Mono, lock: LogScope, logs: NeededLogs, wait: Duration) {
-        let yields_until = self.lags.get(&lock).map_or(now, |lag| lag.yields_until).max(now + 2 * wait);
-        self.lags.insert(lock, now + LIVE_WRITER_TIMEOUT, Lag { logs, yields_until });
+        let earlier = self.lags.get(&lock);
+        let yields_until = earlier.map_or(now, |lag| lag.yields_until).max(now + 2 * wait);
+        let lag = Lag { logs, yields_until, wait: earlier.and_then(|lag| lag.wait) };
+        self.lags.insert(lock, now + LIVE_WRITER_TIMEOUT, lag);
         if self.lags.len() > REQUESTS_MAX {
             self.lags.take_due(Mono::FAR);
         }
@@ -63,7 +65,8 @@ impl HolderWrites {
     fn end_lag(&mut self, now: Mono, lock: LogScope, long_wait: Option<Duration>) {
         self.lags.remove(&lock);
         if let Some(wait) = long_wait {
-            self.lags.insert(lock, now + wait, Lag { logs: NeededLogs::new(), yields_until: now + wait });
+            let lag = Lag { logs: NeededLogs::new(), yields_until: now + wait, wait: None };
+            self.lags.insert(lock, now + wait, lag);
         }
     }
 }
@@ -71,7 +74,7 @@ impl HolderWrites {
 impl Gossip {
     /// Reports an expired lease. If the grant was still withheld, the application only learns that it has no lock.
     pub(in crate::gossip::locks) fn report_lost_lock(&mut self, request: u64) {
-        let refused = Event::LockRefused { request, why: LockRefusal::MissingWrites };
+        let refused = Event::LockRefused { request, why: self.missing_writes(request) };
         let event = if self.holder_writes.forget(request) { refused } else { Event::LockLost { request } };
         self.emit(event);
     }
@@ -85,7 +88,7 @@ impl Gossip {
         let mut lists =
             if self.coordinates_holder_writes() { self.lists_for_own_grant(now, lock) } else { received };
         lists.retain(|list| !self.holder_writes.pulls.has(list.log, list.until));
-        let mut logs = self.holder_writes.unfinished_logs(now.mono, lock);
+        let mut logs = self.holder_writes.unfinished_logs(lock);
         let wait = self.wait_for_writes(now, lock, !logs.is_empty());
         logs.extend(lists.iter().map(|list| (list.log, list.until)));
         let grant = WithheldGrant { token, lock, logs, granted_at: now.mono };
@@ -149,13 +152,13 @@ impl Gossip {
             let Some(grant) = self.holder_writes.withheld.remove(&request) else { return };
             self.announce_grant(now, request, &grant);
         } else if has_writes {
-            self.refuse_withheld_grant(now, request, LockRefusal::MissingWrites);
+            self.refuse_withheld_grant(now, request, self.missing_writes(request));
         } else if lacking().any(|log| !pulls.is_running(log)) {
             // After a failed pull, this member has not caught up, so a long wait would probably fail too.
             if let Some(lag) = self.holder_writes.lags.get_mut(&lock) {
                 lag.yields_until = lag.yields_until.max(now.mono + RETRY_DELAY);
             }
-            self.refuse_withheld_grant(now, request, LockRefusal::MissingWrites);
+            self.refuse_withheld_grant(now, request, self.missing_writes(request));
         }
     }
 
@@ -177,6 +180,7 @@ impl Gossip {
     pub(super) fn withheld_grants_timeout(&mut self, now: Now) {
         self.advance_pulls(now);
         while let Some(request) = self.holder_writes.withheld.next_due(now.mono) {
+            self.holder_writes.record_late_writer(now.mono, request);
             let timeout_at =
                 self.holder_writes.requests.get(&request).map_or(now.mono, |known| known.timeout_at);
             if now.mono < timeout_at && self.holds_lock(now, request) {
@@ -184,7 +188,7 @@ impl Gossip {
                 self.locking.locks.release(at, request);
                 self.holder_writes.withheld.set_due(request, timeout_at.min(now.mono + RETRY_DELAY));
             } else {
-                self.refuse_withheld_grant(now, request, LockRefusal::MissingWrites);
+                self.refuse_withheld_grant(now, request, self.missing_writes(request));
             }
         }
         while self.holder_writes.lags.take_due(now.mono).is_some() {}

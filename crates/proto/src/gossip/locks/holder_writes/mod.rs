@@ -3,9 +3,12 @@
 
 mod fetch;
 mod grants;
+mod large_releases;
+mod late_writers;
 mod report;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_locks::types::LockKey;
@@ -20,6 +23,7 @@ use crate::shared::wire::{KeyVersion, LogId, LogScope, Message, Required, WriteL
 use crate::tables::{Timed, remove_and_shrink};
 use crate::time::{Mono, Now};
 use grants::{Lag, WithheldGrant};
+use large_releases::Repetition;
 use report::PendingReport;
 
 /// How long a try-lock waits for the writes of earlier holders.
@@ -45,6 +49,9 @@ pub(in crate::gossip) struct HolderWrites {
     lags: Timed<LogScope, Lag>,
     coordinator: Option<MemberId>,
     report: Option<PendingReport>,
+    repetition: Option<Repetition>,
+    /// How long callers have waited for the writes of each member. Due when that is no longer reported.
+    late_writers: Timed<MemberId, Duration>,
 }
 
 fn scope_of(lock: LockKey) -> LogScope {
@@ -66,6 +73,7 @@ impl HolderWrites {
 
     pub fn deadline(&self) -> Mono {
         let report = self.report.as_ref().map_or(Mono::FAR, |report| report.send_at);
+        let report = report.min(self.repetition.as_ref().map_or(Mono::FAR, |repetition| repetition.send_at));
         let logs = self.own.deadline().min(self.ledger.deadline());
         let grants = self.withheld.deadline().min(self.lags.deadline());
         logs.min(self.pulls.deadline()).min(grants).min(report)
@@ -86,10 +94,13 @@ impl Gossip {
         }
     }
 
-    pub(in crate::gossip) fn record_write_under_locks(&mut self, now: Now, entry: &Entry) {
+    pub(in crate::gossip) fn record_write_under_locks(&mut self, now: Now, entry: &Arc<Entry>) {
         if self.holder_writes.own.holds_any() {
             let write = KeyVersion { key_hash: self.store.key_hash_of_write(entry), version: entry.version };
             self.holder_writes.own.record_write(now.mono, self.member_table.my_id(), write);
+            if !self.updates.fits_datagram(entry) {
+                self.holder_writes.own.mark_large();
+            }
         }
     }
 
@@ -187,14 +198,19 @@ impl Gossip {
     pub(in crate::gossip) fn holder_writes_timeout(&mut self, now: Now) {
         self.withheld_grants_timeout(now);
         self.send_due_report(now);
+        self.repeat_large_releases(now);
         if self.holder_writes.own.deadline() <= now.mono {
-            let is_backlogged =
-                self.backlog_age(now) > BACKLOG_DELAY_MAX || self.transfer.is_backlogged(now.mono);
-            self.holder_writes.own.trim(now.mono, is_backlogged);
+            self.trim_own_writes(now);
         }
         if self.holder_writes.ledger.deadline() <= now.mono {
             self.holder_writes.ledger.trim(now.mono);
         }
         self.holder_writes.pulls.trim(now.mono);
+    }
+
+    fn trim_own_writes(&mut self, now: Now) {
+        let is_backlogged =
+            self.backlog_age(now) > BACKLOG_DELAY_MAX || self.transfer.is_backlogged(now.mono);
+        self.holder_writes.own.trim(now.mono, is_backlogged);
     }
 }

@@ -4,7 +4,6 @@ use crate::gossip::Gossip;
 use crate::replication::holder_writes::{OwnWrites, Pulls};
 use crate::shared::budget::Class;
 use crate::shared::member::MemberId;
-use crate::shared::output::LockRefusal;
 use crate::shared::wire::{LogId, LogReport, Message, WriteList};
 use crate::time::{Mono, Now};
 
@@ -30,7 +29,7 @@ impl Gossip {
         self.holder_writes.coordinator = coordinator;
         // Only the previous coordinator could list what these grants need.
         for request in Vec::from_iter(self.holder_writes.withheld.iter().map(|(request, _)| *request)) {
-            self.refuse_withheld_grant(now, request, LockRefusal::MissingWrites);
+            self.refuse_withheld_grant(now, request, self.missing_writes(request));
         }
         if self.coordinates_holder_writes() {
             // This member has not copied the logs that it read earlier.
@@ -38,6 +37,7 @@ impl Gossip {
         } else {
             self.holder_writes.own.inherit(self.holder_writes.ledger.take_writes());
         }
+        self.begin_repetition(now);
         self.report_log(now, true);
     }
 
@@ -85,6 +85,8 @@ impl Gossip {
         else {
             return;
         };
+        // A report that outlived its rows would make all locks wait a second time.
+        self.trim_own_writes(now);
         if !self.holder_writes.own.has_rows_until(pending.report.until) {
             return;
         }
