@@ -13,7 +13,7 @@ const renderedAt = async (server) => Number(/price=(\d+)/.exec(await request(ser
 export default {
   checks:
     'in a production build, a revalidation reaches all instances, also those that start later or whose member stops',
-  packages: ['next@16.5.2', 'react@19.3.1', 'react-dom@19.3.1'],
+  packages: ['next@16.5.3', 'react@19.3.1', 'react-dom@19.3.1'],
   files: {
     'next.config.mjs': listing('integrations/next.md', 'withHearsay'),
     'proxy.js': 'export function proxy() {}',
