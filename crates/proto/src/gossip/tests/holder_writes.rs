@@ -707,6 +707,22 @@ fn slow_after_a_failover_a_stuck_writer_blocks_only_the_lock_under_which_it_wrot
 }
 
 #[test]
+fn slow_after_a_failover_a_reader_without_streams_waits_for_a_value_that_its_peers_have() {
+    let mut world = cluster();
+    world.without_streams = Some(4);
+    with_lock(&mut world, 1, |world| write(world, 1, 1, 1, 2_000));
+    // So many later releases push the first out of those that the writer repeats.
+    for lock in 1..=600 {
+        let held = acquire(&mut world, 1, LOCK + lock);
+        world.command(1, |g, now| g.set(now, b"later", vec![1; 2_000].into(), None)).unwrap();
+        release(&mut world, 1, held);
+    }
+    [2, 3].into_iter().for_each(|host| _ = expect_under_lock(&mut world, host, 1, 1));
+    replace_coordinator(&mut world);
+    assert_eq!(retry_for(&mut world, 4, LOCK, ms(40_000)), lacks_writes_of(1));
+}
+
+#[test]
 fn slow_after_a_failover_all_locks_keep_waiting_for_a_stuck_writer_that_repeats_no_releases() {
     let mut world = cluster();
     let old = world.add("m5", 0);

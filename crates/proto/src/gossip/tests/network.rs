@@ -81,6 +81,8 @@ pub struct World {
     pub pinned: BTreeMap<(usize, SocketAddr), SocketAddr>,
     /// A host whose datagrams are all lost. It still receives.
     pub muted: Option<usize>,
+    /// A host that receives no stream frames.
+    pub without_streams: Option<usize>,
     /// The probability that a datagram is lost.
     pub loss: f64,
     pub datagram_delay: Duration,
@@ -110,6 +112,7 @@ impl World {
             closed: BTreeSet::new(),
             pinned: BTreeMap::new(),
             muted: None,
+            without_streams: None,
             loss: 0.0,
             datagram_delay: DELAY,
             frame_delay: DELAY,
@@ -269,7 +272,9 @@ impl World {
                 }
                 Output::Send { stream } => {
                     if let Some(&(to, theirs)) = self.hosts[host].streams.get(&stream) {
-                        self.put(self.frame_delay, to, Packet::Frame(theirs, buf.clone()));
+                        if self.without_streams != Some(to) {
+                            self.put(self.frame_delay, to, Packet::Frame(theirs, buf.clone()));
+                        }
                         self.put(DELAY, host, Packet::Writable(stream));
                     }
                 }

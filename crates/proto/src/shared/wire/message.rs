@@ -715,7 +715,7 @@ messages! {
             after: u64 as Varint,
             until: u64 as Varint,
         },
-        /// Answers WRITES_POLL.
+        /// Answers WRITES_POLL, or with `until` 0 repeats a release to a new lock coordinator.
         107 "writes" Writes(list: Box<WriteList>),
         /// Requests these versions or newer ones (`L35`); answered by RECORD, IHAVE, WRITES_RECORD or WRITES_ABSENT.
         108 "writes_want" WritesWant {
