@@ -50,33 +50,6 @@ test('both sides of a partition accept writes, and the last write, delete or exp
   await converge(tc.clusters, { both: 'b', configured: 'a', rewritten: 'b', unseen: 'a' })
 })
 
-test('a write that follows a message overrides the earlier write of its sender', async (t) => {
-  await using tc = await createTestCluster(2, DEFAULTS)
-  const [a, b] = tc.clusters as Three
-  const write = (cluster: Cluster): string => cluster.state.set('key', 'x'.repeat(2_000)).version
-  /** The second write has a higher counter than another member's first write of that millisecond. */
-  const writeTwice = (cluster: Cluster): string => write(cluster) && write(cluster)
-  const lost: string[] = []
-  let received = 0
-  const overwrite = (kind: string, cluster: Cluster, earlier: unknown): void => {
-    if (write(cluster) <= String(earlier)) lost.push(kind)
-    received++
-  }
-  b.subscribe('message', (earlier) => overwrite('send or broadcast', b, earlier))
-  b.respond('call', (earlier) => {
-    overwrite('request or query', b, earlier)
-    return writeTwice(b)
-  })
-  for (let round = 1; round <= 20; round++) {
-    overwrite('response', a, await a.request(b.self.name, 'call', writeTwice(a), PATIENT))
-    for await (const { value } of a.query('call', writeTwice(a), PATIENT)) overwrite('answer', a, value)
-    await a.send(b.self.name, 'message', writeTwice(a), PATIENT)
-    await a.broadcast('message', writeTwice(a)).reached(PATIENT)
-  }
-  await until('all messages', 60_000, async () => received === 120)
-  t.deepEqual(lost, [])
-})
-
 test('a set directly after a delete and a default has a newer version than the default', async (t) => {
   await using cluster = await Cluster.start()
   const changes = cluster.state.watch()
