@@ -1,5 +1,6 @@
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
+import { internalsOf } from '../../ts/internals.js'
 import type { TestCluster } from '../../ts/testing.js'
 import { gate } from '../support/gate.js'
 import { slowClock } from '../support/slow-clock.js'
@@ -201,4 +202,6 @@ test('discover rejects a wrong selector, and no caller can change what the next 
   const found = a.discover({ tags: {} }).pop()
   t.throws(() => Object.assign(found?.tags ?? {}, { role: 'db' }), { instanceOf: TypeError })
   t.deepEqual(a.discover({ tags: { role: 'api' } }), [a.self])
+  internalsOf(a).refreshMembers?.()
+  t.is(a.discover({ tags: {} })[0], found, 'an unchanged list is not decoded again')
 })

@@ -5,7 +5,7 @@ import { number } from '../report.mjs'
 import { startTable } from '../runner.mjs'
 
 const TURNS = 9
-/** A sample outlasts the cached member list, so it includes reading that list again. */
+/** Longer than `discover` caches the member list, so a sample includes reading that list again. */
 const SAMPLE_MS = 400
 /** One thread drives all these members, so they are patient with each other. That does not affect `discover`. */
 const OPTIONS = {
@@ -29,12 +29,24 @@ function sampleCpuUs(call) {
 }
 
 /**
+ * The duration of one call after a pause, in microseconds. Such a call reads the member list, with cold CPU caches.
+ *
+ * @param {() => unknown} call
+ */
+function sampleAfterPauseUs(call) {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, SAMPLE_MS)
+  const before = performance.now()
+  call()
+  return (performance.now() - before) * 1_000
+}
+
+/**
  * Prints the table.
  *
  * @param {number[]} sizes the numbers of members
  */
 export async function printCost(sizes) {
-  const row = startTable('members', 'all match, µs', 'ten match, µs', '`members()`, µs')
+  const row = startTable('members', 'all match, µs', 'ten match, µs', 'after a pause, µs', '`members()`, µs')
   for (const size of sizes) {
     await using members = await createTestCluster(size, (index) => ({
       ...OPTIONS,
@@ -42,13 +54,14 @@ export async function printCost(sizes) {
       tags: { app: 'shop', role: index < 10 ? 'orders' : 'web', url: `http://127.0.0.1:${index}` },
     }))
     const [caller] = members.clusters
-    const calls = [
-      () => caller.discover({ tags: { app: 'shop' } }),
-      () => caller.discover({ tags: { role: 'orders' } }),
-      () => caller.members(),
-    ]
-    const turns = Array.from({ length: TURNS }, () => calls.map(sampleCpuUs))
+    const discoverAll = () => caller.discover({ tags: { app: 'shop' } })
+    const turns = Array.from({ length: TURNS }, () => [
+      sampleCpuUs(discoverAll),
+      sampleCpuUs(() => caller.discover({ tags: { role: 'orders' } })),
+      sampleAfterPauseUs(discoverAll),
+      sampleCpuUs(() => caller.members()),
+    ])
     if (caller.size !== size) throw new Error(`only ${caller.size} of ${size} members are live`)
-    row(number(size), ...calls.map((_, column) => number(median(turns.map((turn) => turn[column])))))
+    row(number(size), ...turns[0].map((_, column) => number(median(turns.map((turn) => turn[column])))))
   }
 }

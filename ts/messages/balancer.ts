@@ -80,7 +80,7 @@ export interface BalancerHost {
   /** The name of this member. */
   name: string
   /** All members; throws `ERR_HEARSAY_STOPPED`. */
-  members(): Member[]
+  members(): readonly Member[]
   /** The estimated number of requests at a member. */
   load(member: string): number
   view: Pick<Responsiveness, 'reports' | 'markOverdue' | 'isOverdue'>
@@ -146,7 +146,7 @@ interface MemberGroup {
 export class LoadBalancer {
   readonly #host: BalancerHost
   readonly #groups = new Map<string, MemberGroup>()
-  #members: Member[] = []
+  #members: readonly Member[] = []
   #membersVersion = 0
   #membersReadAt = Number.NEGATIVE_INFINITY
   #queuedCount = 0
@@ -280,7 +280,7 @@ export class LoadBalancer {
     this.#membersReadAt = now
     this.#membersVersion++
     // This fails only if the member has stopped, in which case `end` is called next.
-    this.#members = attempt(() => this.#host.members().map(freeze)) ?? this.#members
+    this.#members = attempt(() => this.#host.members()) ?? this.#members
   }
 
   /** The live members that match the group's tags. The list is rebuilt if the membership may have changed. */
@@ -441,12 +441,6 @@ export class LoadBalancer {
     }
     this.#groups.clear()
   }
-}
-
-/** `discover` returns the cached members, so one caller's change would reach all others. */
-function freeze(member: Member): Member {
-  Object.freeze(member.tags)
-  return Object.freeze(member)
 }
 
 /** Binary search: the index at which the waiter with this sequence number is, or belongs. */

@@ -1,4 +1,4 @@
-import { MemberEvent, type NativeEvent, readMembers } from '../addon/packed.js'
+import { MemberEvent, type NativeEvent } from '../addon/packed.js'
 import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { checkName } from '../common/check.js'
 import { callAddon, codeOf, copyWithCurrentStack, stoppedError, traced } from '../common/errors.js'
@@ -14,6 +14,7 @@ import { type AnyMember, type AnyOptions, LoadBalancer, type SendRequest } from 
 import { isConnectionless } from './connectionless.js'
 import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import { checkHandler, type Handler } from './handlers.js'
+import { memberListReader } from './member-list.js'
 import { checkNamedRequest } from './named-request.js'
 import { isResponderOptional } from './optional-responder.js'
 import { wantsPayloadBytes } from './payload-bytes.js'
@@ -92,7 +93,7 @@ export class MessageRouter {
     })
     this.#balancer = new LoadBalancer({
       name: host.name,
-      members: () => readMembers(callAddon(host.native(), (n) => n.members())),
+      members: memberListReader(() => callAddon(host.native(), (n) => n.members())),
       load: (member) => this.#requests.load(member),
       roundTrips: host.roundTrips,
       limitReached: host.limitReached,
