@@ -5,8 +5,7 @@ use std::sync::Arc;
 use super::{Gossip, bulk};
 use crate::shared::config::Config;
 use crate::shared::member::{
-    BOOTSTRAPS_MANUALLY, DECLINES_TO_VOTE, HAS_LONG_LEASES, ID_HAS_HOST_HASH, PASSES_HOLDER_WRITES,
-    REPEATS_RELEASES,
+    BOOTSTRAPS_MANUALLY, DECLINES_TO_VOTE, HAS_LONG_LEASES, ID_HAS_HOST_HASH, REPEATS_RELEASES,
 };
 use crate::time::Mono;
 
@@ -21,7 +20,7 @@ fn for_locks(config: &Config) -> u64 {
     let leases = if config.locks.has_long_leases { HAS_LONG_LEASES } else { 0 };
     let bootstrap = if config.locks.is_bootstrap_manual { BOOTSTRAPS_MANUALLY } else { 0 };
     let host = if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 };
-    PASSES_HOLDER_WRITES | REPEATS_RELEASES | voting | leases | bootstrap | host
+    REPEATS_RELEASES | voting | leases | bootstrap | host
 }
 
 impl Gossip {

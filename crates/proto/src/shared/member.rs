@@ -96,9 +96,6 @@ pub const HAS_LIVENESS_CONNECTIONS: u64 = 1 << 40;
 /// Capability bit: the member has advertised an address other than its socket's, so a proxy or NAT forwards
 /// its traffic. A closed port then does not prove that the process has exited (`L14`).
 pub const IS_FORWARDED: u64 = 1 << 41;
-/// Capability bit: the member passes the writes of lock holders on (`L35`). Only release 0.2 reads it, and
-/// sends no such writes to a member without it.
-pub const PASSES_HOLDER_WRITES: u64 = 1 << 44;
 /// Capability bit: the member repeats its large releases to a new lock coordinator, and records those of others (`L35`).
 pub const REPEATS_RELEASES: u64 = 1 << 45;
 /// Capability bit: the member merges and forwards batches of entries (`T15`).
