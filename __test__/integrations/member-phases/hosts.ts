@@ -4,7 +4,7 @@ import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer, type RequestListener, type ServerResponse } from 'node:http'
 import { type AddressInfo, createServer as createTcpServer, type Server as TcpServer } from 'node:net'
-import { promisify } from 'node:util'
+import { inspect, promisify } from 'node:util'
 import fastifyRateLimit from '@fastify/rate-limit'
 import * as hocuspocus from '@hocuspocus/server'
 import { Controller, type DynamicModule, Get, UseGuards } from '@nestjs/common'
@@ -285,7 +285,9 @@ export const HOSTS: Readonly<Record<string, Host>> = {
     uses: ['HearsayEvents'],
     async open(context) {
       const events = new HearsayEvents(context.source)
-      const { router, procedure } = initTRPC.create()
+      const { router, procedure } = initTRPC.create({
+        errorFormatter: ({ shape, error }) => ({ ...shape, message: inspect(error.cause) }),
+      })
       const say = procedure.mutation(() => events.publish('said', 'news'))
       const heard = procedure.subscription(async function* ({ signal }) {
         for await (const [id, text] of events.subscribe('said', { lastEventId: '0', signal }))
