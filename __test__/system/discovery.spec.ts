@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { ExecutionContext } from 'ava'
 import { listingsOf, root } from '../package/listings/manual.js'
 import { freePort } from '../support/ports.mjs'
@@ -135,18 +136,21 @@ for (const [name, programs] of Object.entries({ guide: GUIDE, example: EXAMPLE }
   unix(`with one retry, the discovery ${name} loses no request in a kill, a freeze or a block`, async (t) => {
     const { servers, request, addServer, during, untilAvoided } = await startService(t, programs)
     const [killed, frozen, blocked] = servers
-    for (const [server, signal] of [
-      [killed, 'SIGKILL'],
-      [frozen, 'SIGSTOP'],
-      [blocked, 'SIGUSR2'],
+    for (const [server, signals] of [
+      // A kill is detected within milliseconds, so a short freeze ensures that it cuts off some requests.
+      [killed, ['SIGSTOP', 'SIGKILL']],
+      [frozen, ['SIGSTOP']],
+      [blocked, ['SIGUSR2']],
     ] as const) {
       const { statuses, retries } = await during(async () => {
-        server.child.kill(signal)
-        // Some of these reach the server before its failure is detected.
-        for (let count = 0; count < 20; count++) void request()
+        for (const signal of signals) {
+          server.child.kill(signal)
+          for (let count = 0; count < 20; count++) void request()
+          await sleep(700)
+        }
         await untilAvoided(server)
       })
-      t.deepEqual(statuses, new Set([200]), `${signal}, with ${retries} retries`)
+      t.deepEqual(statuses, new Set([200]), `${signals}, with ${retries} retries`)
       await addServer()
     }
   })
