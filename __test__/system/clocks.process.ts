@@ -12,7 +12,9 @@ cluster.respond('write', write)
 answer({
   ready: () => cluster.ready({ members: 2, ...PATIENT }).then(() => cluster.self.name),
   request: (to: string) => cluster.request(to, 'overwrite', write(), PATIENT),
-  query: () => Array.fromAsync(cluster.query('overwrite', write(), PATIENT)).then(() => {}),
+  async query() {
+    for await (const { error } of cluster.query('overwrite', write(), PATIENT)) if (error) throw error
+  },
   send: (to: string) => cluster.send(to, 'overwrite', write(), PATIENT),
   broadcast: () => void cluster.broadcast('overwrite', write()),
 })
