@@ -1,5 +1,7 @@
-// Measures the CPU time of `discover` in a real cluster, whose members all run in this process.
-import { createTestCluster } from '../../dist/testing.js'
+// Measures the CPU time of `discover` in a real cluster, whose other members run in child processes.
+import { MemberProcess, nodeCommand } from '../../__test__/support/member-process.mjs'
+import { Cluster } from '../../dist/index.js'
+import { Fleet } from '../fleet.mjs'
 import { median } from '../processes.mjs'
 import { number } from '../report.mjs'
 import { startTable } from '../runner.mjs'
@@ -7,11 +9,39 @@ import { startTable } from '../runner.mjs'
 const TURNS = 9
 /** Longer than `discover` caches the member list, so a sample includes reading that list again. */
 const SAMPLE_MS = 400
-/** One thread drives all these members, so they are patient with each other. That does not affect `discover`. */
-const OPTIONS = {
-  failureDetector: { heartbeatIntervalMs: 5_000, minStdDevMs: 10_000, patienceMs: 60_000 },
+const HOST = nodeCommand(new URL('host.mjs', import.meta.url))
+const MEMBERS_PER_HOST = 50
+const JOIN_TIMEOUT_MS = 600_000
+
+/**
+ * All members share one machine, so they are patient with each other. That does not affect `discover`.
+ *
+ * @param {number} index
+ */
+const optionsOf = (index) => ({
+  name: `m${index}`,
+  tags: { app: 'shop', role: index < 10 ? 'orders' : 'web', url: `http://127.0.0.1:${index}` },
+  failureDetector: { minStdDevMs: 5_000, patienceMs: 30_000 },
   joinTimeoutMs: 60_000,
-  logger: {},
+})
+
+/**
+ * Starts members until the caller's cluster has this size. Each host starts one at a time.
+ *
+ * @param {Cluster} caller
+ * @param {number} size
+ */
+async function startOthers(caller, size) {
+  const fleet = new Fleet()
+  const fill = async (_, number) => {
+    const host = fleet.add(new MemberProcess(`host ${number}`, HOST))
+    const first = 1 + number * MEMBERS_PER_HOST
+    for (let index = first; index < Math.min(size, first + MEMBERS_PER_HOST); index++)
+      await host.call('start', { ...optionsOf(index), seeds: [caller.self.address] })
+  }
+  await Promise.all(Array.from({ length: Math.ceil((size - 1) / MEMBERS_PER_HOST) }, fill))
+  await caller.waitFor({ members: size, timeoutMs: JOIN_TIMEOUT_MS })
+  return fleet
 }
 
 /**
@@ -48,12 +78,8 @@ function sampleAfterPauseUs(call) {
 export async function printCost(sizes) {
   const row = startTable('members', 'all match, µs', 'ten match, µs', 'after a pause, µs', '`members()`, µs')
   for (const size of sizes) {
-    await using members = await createTestCluster(size, (index) => ({
-      ...OPTIONS,
-      profile: 'lan',
-      tags: { app: 'shop', role: index < 10 ? 'orders' : 'web', url: `http://127.0.0.1:${index}` },
-    }))
-    const [caller] = members.clusters
+    const caller = await Cluster.start({ ...optionsOf(0), logger: {} })
+    const fleet = await startOthers(caller, size)
     const discoverAll = () => caller.discover({ tags: { app: 'shop' } })
     const turns = Array.from({ length: TURNS }, () => [
       sampleCpuUs(discoverAll),
@@ -63,5 +89,6 @@ export async function printCost(sizes) {
     ])
     if (caller.size !== size) throw new Error(`only ${caller.size} of ${size} members are live`)
     row(number(size), ...turns[0].map((_, column) => number(median(turns.map((turn) => turn[column])))))
+    await Promise.all([caller.stop(), fleet.stop()])
   }
 }
