@@ -224,7 +224,7 @@ function decorate(Class: { prototype: object }, methods: Record<string, MethodDe
 }
 
 /** The calls of Next.js to a `'use cache'` handler. */
-function useCacheRequests(handler: NextUseCacheHandler): Application['requests'] {
+function useCacheApplication(handler: NextUseCacheHandler): Application {
   const times = { stale: 10, expire: 1_000, revalidate: 100 }
   const entry = async () => ({
     value: new Blob(['page']).stream(),
@@ -233,11 +233,14 @@ function useCacheRequests(handler: NextUseCacheHandler): Application['requests']
     ...times,
   })
   return {
-    refreshTags: () => handler.refreshTags(),
-    get: () => handler.get('page', []),
-    set: () => handler.set('page', entry() as never),
-    getExpiration: () => handler.getExpiration(['tag']),
-    updateTags: () => handler.updateTags(['tag']),
+    requests: { updateTags: () => handler.updateTags(['tag']) },
+    // An error of these would fail a page.
+    commands: {
+      refreshTags: () => handler.refreshTags(),
+      get: () => handler.get('page', []),
+      set: () => handler.set('page', entry() as never),
+      getExpiration: () => handler.getExpiration(['tag']),
+    },
   }
 }
 
@@ -763,7 +766,7 @@ export const HOSTS: Readonly<Record<string, Host>> = {
     uses: ['nextUseCacheHandler'],
     open({ member }) {
       const open = async () => ({ cluster: await member(), pages: cache(await member(), 'use cache') })
-      return { requests: useCacheRequests(nextUseCacheHandler(open)) }
+      return useCacheApplication(nextUseCacheHandler(open))
     },
   },
 
@@ -773,9 +776,11 @@ export const HOSTS: Readonly<Record<string, Host>> = {
     async open({ source }) {
       await setCluster(source)
       const pages = new (shareTags(class {}))({})
+      const { requests, commands = {} } = useCacheApplication(CacheHandler)
       return {
+        commands,
         requests: {
-          ...useCacheRequests(CacheHandler),
+          ...requests,
           getCluster,
           withHearsay: withHearsay(),
           'get a page': () => pages.get('page', {}),

@@ -157,6 +157,11 @@ function stateOnDemand(
   }
 }
 
+/** After a failed read, Next.js can leave all later requests for that page waiting. */
+function missIfStopped(error: unknown): undefined {
+  if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
+}
+
 /** Waits until an entry has rendered. Resolves with undefined if it expires immediately. */
 async function toStoredEntry(coming: Promise<NextEntry>): Promise<StoredEntry | undefined> {
   const { value, ...entry } = await coming
@@ -237,23 +242,25 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
   const updating = new Set<readonly string[]>()
   let isWarned = false
 
+  async function read(key: string, softTags: string[]): Promise<NextEntry | undefined> {
+    const own = await rendering.get(key)
+    const held = await parts()
+    // Treat a failed read as a miss, because Next.js would otherwise fail the request.
+    const found =
+      own ?? ((await held?.pages.get(nameOf(key)).catch(() => undefined)) as StoredEntry | undefined)
+    if (held === undefined || found === undefined) return undefined
+    // A joining instance can fetch entries before it has the revalidated tags, so report a miss until then.
+    if (own === undefined && held.cluster.size > 1 && untilSynced(held.cluster) !== undefined)
+      return undefined
+    const names = [...found.tags, ...softTags]
+    for (const tags of updating) if (names.some((name) => tags.includes(name))) return undefined
+    const isOver = found.timestamp + found.expire * SECOND_MS < monotonicEpochMs()
+    if (isOver || latestRevalidation(held.inbound, names, 'expiredAt') >= found.timestamp) return undefined
+    return toNextEntry(found, latestRevalidation(held.inbound, names, 'staleAt') >= found.timestamp)
+  }
+
   return {
-    async get(key, softTags) {
-      const own = await rendering.get(key)
-      const held = await parts()
-      // Treat a failed read as a miss, because Next.js would otherwise fail the request.
-      const found =
-        own ?? ((await held?.pages.get(nameOf(key)).catch(() => undefined)) as StoredEntry | undefined)
-      if (held === undefined || found === undefined) return undefined
-      // A joining instance can fetch entries before it has the revalidated tags, so report a miss until then.
-      if (own === undefined && held.cluster.size > 1 && untilSynced(held.cluster) !== undefined)
-        return undefined
-      const names = [...found.tags, ...softTags]
-      for (const tags of updating) if (names.some((name) => tags.includes(name))) return undefined
-      const isOver = found.timestamp + found.expire * SECOND_MS < monotonicEpochMs()
-      if (isOver || latestRevalidation(held.inbound, names, 'expiredAt') >= found.timestamp) return undefined
-      return toNextEntry(found, latestRevalidation(held.inbound, names, 'staleAt') >= found.timestamp)
-    },
+    get: (key, softTags) => read(key, softTags).catch(missIfStopped),
 
     async set(key, coming) {
       const keep = async (stored: StoredEntry): Promise<void> => {
@@ -283,8 +290,8 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
     async refreshTags() {},
 
     async getExpiration(tags) {
-      const held = await parts()
-      return held === undefined ? 0 : latestRevalidation(held.inbound, tags, 'expiredAt')
+      const expiration = parts().then((held) => held && latestRevalidation(held.inbound, tags, 'expiredAt'))
+      return (await expiration.catch(missIfStopped)) ?? 0
     },
 
     async updateTags(tags, durations) {

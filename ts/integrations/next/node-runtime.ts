@@ -6,7 +6,7 @@ import { exitIfMisconfigured, tagsOfProcess } from '../../cache/next/static.js'
 import { type NextUseCacheHandler, nextUseCacheHandler } from '../../cache/next/use-cache.js'
 import { Cluster } from '../../cluster.js'
 import { findInstallation, manifestOf } from '../../installation.js'
-import { processMember, whenMemberStarted } from '../../lazy-cluster.js'
+import { processMember, runningMember, whenMemberStarted } from '../../lazy-cluster.js'
 import { configuresMember } from '../../options/environment.js'
 
 export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next/static.js'
@@ -51,7 +51,9 @@ export function useCacheHandler(): NextUseCacheHandler {
   const tags = tagsOfProcess()
   return nextUseCacheHandler(async () => {
     await tags.joined()
-    const cluster = tags.cluster ?? (await processMember().catch(startFallbackMember))
+    // Replace a stopped member now, so that no revalidation fails. The application's own member stays stopped.
+    const start = tags.ownsMember ? runningMember : processMember
+    const cluster = tags.cluster ?? (await start().catch(startFallbackMember))
     return { cluster, pages: cache(cluster, 'next') }
   })
 }

@@ -61,7 +61,8 @@ export async function POST() {
     })
 
     // The instance keeps serving while its member shuts down, and then starts another.
-    const [stopping, other] = fleet.servers
+    // Only the newest instance still has live seeds.
+    const [stopping, other] = fleet.servers.toReversed()
     for (const revalidating of [other, stopping]) {
       let hasStopped = false
       const stopped = post(`${stopping.url}/shutdown`).finally(() => (hasStopped = true))
