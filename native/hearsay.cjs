@@ -102,7 +102,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-android-arm64')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-android-arm64/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -120,7 +120,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-android-arm-eabi')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-android-arm-eabi/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -143,7 +143,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-win32-x64-gnu')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-win32-x64-gnu/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -161,7 +161,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-win32-x64-msvc')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-win32-x64-msvc/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -180,7 +180,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-win32-ia32-msvc')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-win32-ia32-msvc/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -198,7 +198,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-win32-arm64-msvc')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-win32-arm64-msvc/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -219,7 +219,7 @@ function requireNative() {
       const binding = require('@hearsay-gossip/hearsay-darwin-universal')
       if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
         const bindingPackageVersion = require('@hearsay-gossip/hearsay-darwin-universal/package.json').version
-        if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+        if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
           throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
         }
       }
@@ -237,7 +237,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-darwin-x64')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-darwin-x64/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -255,7 +255,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-darwin-arm64')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-darwin-arm64/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -277,7 +277,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-freebsd-x64')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-freebsd-x64/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -295,7 +295,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-freebsd-arm64')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-freebsd-arm64/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -313,7 +313,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-freebsd-ppc64')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-freebsd-ppc64/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -336,7 +336,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-x64-musl')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-x64-musl/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -354,7 +354,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-x64-gnu')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-x64-gnu/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -374,7 +374,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-arm64-musl')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-arm64-musl/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -392,7 +392,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-arm64-gnu')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-arm64-gnu/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -412,7 +412,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-arm-musleabihf')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-arm-musleabihf/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -430,7 +430,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-arm-gnueabihf')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-arm-gnueabihf/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -450,7 +450,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-loong64-musl')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-loong64-musl/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -468,7 +468,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-loong64-gnu')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-loong64-gnu/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -488,7 +488,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-riscv64-musl')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-riscv64-musl/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -506,7 +506,7 @@ function requireNative() {
           const binding = require('@hearsay-gossip/hearsay-linux-riscv64-gnu')
           if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
             const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-riscv64-gnu/package.json').version
-            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+            if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
               throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
             }
           }
@@ -525,7 +525,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-linux-ppc64-gnu')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-ppc64-gnu/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -543,7 +543,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-linux-s390x-gnu')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-linux-s390x-gnu/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -565,7 +565,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-openharmony-arm64')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-openharmony-arm64/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -583,7 +583,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-openharmony-x64')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-openharmony-x64/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -601,7 +601,7 @@ function requireNative() {
         const binding = require('@hearsay-gossip/hearsay-openharmony-arm')
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-openharmony-arm/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`Native binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
@@ -744,7 +744,7 @@ if (!nativeBinding || forceWasi) {
       if (!candidateFailed) {
         if (process.env.NAPI_RS_ENFORCE_VERSION_CHECK && process.env.NAPI_RS_ENFORCE_VERSION_CHECK !== '0') {
           const bindingPackageVersion = require('@hearsay-gossip/hearsay-wasm32-wasi/package.json').version
-          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.3.0') {
+          if (__napiStripBuildMetadata(bindingPackageVersion) !== '0.4.0') {
             throw new Error(`WASI binding package version mismatch, expected 0.4.0 but got ${bindingPackageVersion}. You can reinstall dependencies to fix this issue.`)
           }
         }
