@@ -13,7 +13,7 @@ const PLACES = {
   'Cargo.toml': /(\[workspace\.package\][^[]*?^version = ")([^"]+)/gm,
   'Cargo.lock': CRATES,
   'crates/fuzz/libfuzzer/Cargo.lock': CRATES,
-  'native/hearsay.cjs': /(bindingPackageVersion !== '|version mismatch, expected )([^' ]+)/g,
+  'native/hearsay.cjs': /(bindingPackageVersion\)? !== '|version mismatch, expected )([^' ]+)/g,
 }
 
 const read = (root, file) => readFileSync(join(root, file), 'utf8')
