@@ -10,7 +10,7 @@ const npx = (name, ...rest) => [...tools.npm, 'exec', '--yes', '--package', name
 const MANAGERS = {
   npm: [...tools.npm, 'install', '--no-audit', '--no-fund'],
   // Without hoisting, pnpm gives a package only the peers that it declares and the project's own dependencies.
-  pnpm: npx('pnpm@10', 'pnpm', 'install', '--ignore-scripts', '--config.hoist=false'),
+  pnpm: npx('pnpm@12', 'pnpm', 'install', '--ignore-scripts', '--config.hoist=false'),
   yarn: npx('yarn@1', 'yarn', 'install', '--ignore-scripts', '--non-interactive'),
 }
 

@@ -8,21 +8,21 @@ import { typeErrors } from './type-errors.js'
 
 const ADD: Record<string, string[]> = {
   npm: [...tools.npm, 'install'],
-  pnpm: [...tools.npm, 'exec', '--yes', '--package', 'pnpm@10', '--', 'pnpm', 'add'],
+  pnpm: [...tools.npm, 'exec', '--yes', '--package', 'pnpm@12', '--', 'pnpm', 'add'],
 }
 
 const NEST = ['common', 'core', 'platform-express', 'platform-socket.io', 'websockets', 'testing']
 
 const PROJECTS: Record<string, { packages: string[]; entries: string[] }> = {
-  'vitest-3': { packages: ['vitest@3', '@types/node@20'], entries: ['testing'] },
-  'vitest-4': { packages: ['vitest@4', '@types/node@20'], entries: ['testing'] },
+  'vitest-3': { packages: ['vitest@3', '@types/node@26'], entries: ['testing'] },
+  'vitest-5': { packages: ['vitest@5', '@types/node@26'], entries: ['testing'] },
   next: { packages: ['next@16', 'react@19', 'react-dom@19'], entries: ['next'] },
   nestjs: {
-    packages: [...NEST.map((name) => `@nestjs/${name}@11`), 'rxjs@7', 'reflect-metadata@0.2'],
+    packages: [...NEST.map((name) => `@nestjs/${name}@12`), 'rxjs@7', 'reflect-metadata@0.2'],
     entries: ['nestjs', 'nestjs-websockets', 'socket.io'],
   },
   sveltekit: {
-    packages: ['@sveltejs/kit@2', '@sveltejs/vite-plugin-svelte@6', 'svelte@5', 'vite@7'],
+    packages: ['@sveltejs/kit@3', '@sveltejs/vite-plugin-svelte@7', 'svelte@5', 'vite@8'],
     entries: ['cache', 'pubsub'],
   },
 }
@@ -49,6 +49,8 @@ for (const [manager, add] of Object.entries(ADD).filter(([name]) => managers.inc
     const cwd = join(directory, `${manager}-${name}`)
     mkdirSync(cwd)
     writeFileSync(join(cwd, 'package.json'), '{"private":true}')
+    // pnpm fails on an install script that the project has not decided on, and Vitest 3 depends on esbuild.
+    writeFileSync(join(cwd, 'pnpm-workspace.yaml'), 'allowBuilds: { esbuild: false }\n')
     try {
       await must([...add, ...packages], { cwd })
       await must([...add, `../${tarball}`], { cwd })

@@ -39,8 +39,8 @@ async function installRuntime(name: string): Promise<string> {
   const { platform, arch } = process
   if (name === 'bun') return from(`@oven/bun-${platform}-${arch.replace('arm', 'aarch')}`, '1.5.0', 'bin/bun')
   if (name === 'deno')
-    return from(`@deno/${platform}-${arch}${platform === 'linux' ? '-glibc' : ''}`, '2.9.6', 'deno')
-  return from('pm2', '7.0.4', 'bin/pm2')
+    return from(`@deno/${platform}-${arch}${platform === 'linux' ? '-glibc' : ''}`, '2.9.11', 'deno')
+  return from('pm2', '7.1.5', 'bin/pm2')
 }
 
 const { app } = await install(scratch)

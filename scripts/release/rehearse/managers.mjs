@@ -7,7 +7,7 @@ import { run, tools } from '../../build/tools.mjs'
 /** What the rehearsal fetches from npm, once. */
 export const FETCHED = {
   verdaccio: '6.10.4',
-  pnpm: '10',
+  pnpm: '12',
   yarn: '1',
   '@yarnpkg/cli-dist': '4',
   [`@oven/bun-${process.platform === 'win32' ? 'windows' : process.platform}-${process.arch === 'arm64' ? 'aarch64' : process.arch}`]:
@@ -46,10 +46,12 @@ export function managers(fetched, url, wanted) {
   const yarn4 = node('@yarnpkg/cli-dist', 'yarn')
   const bun = Object.keys(FETCHED).find((name) => name.startsWith('@oven/')) ?? ''
   const bunFile = join(fetched, 'node_modules', bun, 'bin', process.platform === 'win32' ? 'bun.exe' : 'bun')
+  // The `bin` of pnpm is a shell script unless its install script has run.
+  const pnpm = [process.execPath, join(fetched, 'node_modules', 'pnpm', 'bin', 'pnpm.mjs')]
   const from = [wanted, '--registry', url]
   return {
     npm: { add: [...tools.npm, 'install', ...from, '--cache', '.cache', '--no-audit', '--no-fund'] },
-    pnpm: { add: [...node('pnpm', 'pnpm'), 'add', ...from, '--store-dir', '.store'] },
+    pnpm: { add: [...pnpm, 'add', ...from, '--store-dir', '.store'] },
     'Yarn 1': { add: [...node('yarn', 'yarn'), 'add', ...from, '--cache-folder', '.cache', '--no-lockfile'] },
     'Yarn 4': { add: [...yarn4, 'add', wanted], files: YARN_4(url, 'node-modules') },
     "Yarn 4 with Plug'n'Play": {
