@@ -11,7 +11,7 @@ const isTransient = (error) => isDatabaseFailure(error) || /Failed to (create|ge
 export default {
   checks:
     'a reset link works once, and role changes, revocations, deleted API keys and rate limits reach every server',
-  packages: ['@better-auth/api-key@1.7.29', 'better-auth@1.7.30'],
+  packages: ['@better-auth/api-key@1.7.32', 'better-auth@1.7.33'],
   // The schema depends on the version of better-auth that the project has.
   /** @param {string} directory */
   database: async (directory) => (await import(pathToFileURL(join(directory, 'adapter.mjs')))).default,

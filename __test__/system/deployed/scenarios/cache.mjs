@@ -7,7 +7,7 @@ const IDS = ['1', '2', '3', '4', '5', '6']
 
 export default {
   checks: 'no get or keyv read returns an old value after a delete or set, also with loads in flight',
-  packages: ['@nestjs/cache-manager@12.0.5'],
+  packages: ['@nestjs/cache-manager@12.0.6'],
   database: { find: (id) => rows.get(id) ?? null },
   files: {
     'keyv.mjs': `import 'reflect-metadata'

@@ -26,10 +26,10 @@ export default {
   checks: 'a user who reloads onto another server loses no change, and the database ends with all of them',
   packages: [
     // Later releases of version 3 break its early providers.
-    '@hocuspocus/common@4.8.0',
-    '@hocuspocus/extension-database@4.7.0',
-    '@hocuspocus/provider@4.8.0',
-    '@hocuspocus/server@4.8.0',
+    '@hocuspocus/common@4.11.0',
+    '@hocuspocus/extension-database@4.11.0',
+    '@hocuspocus/provider@4.11.0',
+    '@hocuspocus/server@4.11.0',
   ],
   database: {
     fetch: (name) => rows.get(name) ?? null,

@@ -19,7 +19,7 @@ function subscribe(server, hear) {
 
 export default {
   checks: 'subscribers on all servers get each message once and in order',
-  packages: ['mercurius@16.14.2'],
+  packages: ['mercurius@16.14.3'],
   files: {
     'server.mjs': `import Fastify from 'fastify'
 import { Cluster } from 'hearsay'

@@ -26,7 +26,7 @@ let image
 export default {
   checks:
     'with better-auth, unstorage, a cache handler and a proxy, the standalone output is one member, and so is a server after hot reloads',
-  packages: [...next.packages, 'better-auth@1.7.30', 'unstorage@1.17.6'],
+  packages: [...next.packages, 'better-auth@1.7.33', 'unstorage@1.17.6'],
   files: {
     'next.config.mjs': listing(PAGE, 'withHearsay', {
       'cacheComponents: true':

@@ -16,7 +16,7 @@ export default {
   ...base,
   checks:
     'the output of Nitro 3 has the binary, every server has each write, and a server is one member, also after hot reloads',
-  packages: ['nitro@3.0.261103-rc', 'rolldown@1'],
+  packages: ['nitro@3.0.26123000', 'rolldown@1'],
   installFlags: [],
   files: {
     ...base.files,

@@ -10,7 +10,7 @@ export default {
   ...base,
   checks:
     'a build with a prerendered page starts no member, and a server is one member, also after hot reloads',
-  packages: ['nuxt@4.7.1'],
+  packages: ['nuxt@4.8.0'],
   // Nuxt needs its peer dependencies.
   installFlags: [],
   files: {

@@ -11,7 +11,7 @@ const linesWith = (start) => lines.filter((line) => line.startsWith(start)).join
 export default {
   checks:
     'behind compression, a body parser and a guard, the HTTP API serves writes and event streams in each framework',
-  packages: ['compression@1.8.2', 'connect@3.7.0', '@nestjs/platform-fastify@12.6.3'],
+  packages: ['compression@1.8.2', 'connect@3.7.0', '@nestjs/platform-fastify@12.7.3'],
   files: {
     'server.mjs': `import 'reflect-metadata'
 import { NestFactory } from '@nestjs/core'

@@ -10,7 +10,7 @@ const STORE =
 export default {
   checks:
     'Express, Fastify and Koa see each login and logout on every server, and sessions outlive all servers',
-  packages: ['koa@3.3.0', 'koa-session@7.0.2'],
+  packages: ['koa@4.0.0', 'koa-session@7.0.2'],
   files: {
     'express.mjs': `import express from 'express'
 const app = express()

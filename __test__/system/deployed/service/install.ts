@@ -8,7 +8,7 @@ const TWIN_PACKAGES = [
   '@socket.io/redis-streams-adapter@0.3.1',
   'connect-redis@8.1.0',
   'ioredis@6.2.0',
-  'rate-limit-redis@6.0.1',
+  'rate-limit-redis@6.0.2',
 ]
 
 type Edit = [file: string, pattern: RegExp, replacement: string]
