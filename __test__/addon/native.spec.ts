@@ -146,7 +146,7 @@ test('the committed loader and types match the built addon', (t) => {
       ...members(built.prototype, ['constructor']),
       ...members(built, ['length', 'name', 'prototype', 'arguments', 'caller']),
     ]
-    const declaredMembers = [...body.matchAll(/^ {2}(?:static |get |set )?(\w+)\(/gm)].map(
+    const declaredMembers = [...body.matchAll(/^ {2}(?:static |get |set |readonly )?(\w+)[(:]/gm)].map(
       (found) => found[1] ?? '',
     )
     t.deepEqual(
