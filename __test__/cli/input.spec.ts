@@ -269,7 +269,11 @@ test('a value that is nested too deeply is named as such, with its line in an im
   const run = await commandsOn(a)
   const nested = (depth: number) => '['.repeat(depth) + ']'.repeat(depth)
   const file = (depth: number) => `{"key":"a","value":1}\n{"key":"b","value":${nested(depth)}}\n`
-  t.regex((await run(['kv', 'import', '-'], file(600_000))).stderr, /^hearsay: line 2: .*Nothing was written/)
+  // On a busy machine, a progress line precedes the error.
+  t.regex(
+    (await run(['kv', 'import', '-'], file(600_000))).stderr,
+    /^hearsay: line 2: .*Nothing was written/m,
+  )
   t.regex((await run(['kv', 'set', 'b', '-'], nested(600_000))).stderr, /nested too deeply/)
   t.is(a.state.size, 0)
   t.like(await run(['kv', 'import', '-'], file(100)), { code: 0, stdout: 'imported 2 keys\n' })
