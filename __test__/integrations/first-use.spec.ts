@@ -97,7 +97,7 @@ const CASES: Readonly<Record<string, (cluster: Source) => [use: () => Promise<un
     tRPC(cluster) {
       const events = new HearsayEvents(cluster)
       const use = async (): Promise<unknown> => {
-        const loop = events.subscribe('a')
+        await using loop = events.subscribe('a')
         await events.publish('a', 1)
         for await (const [, data] of loop) return data
         return undefined

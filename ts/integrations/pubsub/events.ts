@@ -94,21 +94,23 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
   subscribe<K extends keyof Events & string>(
     topic: K,
     options: SubscribeOptions = {},
-  ): AsyncIterableIterator<[id: string, data: Events[K]]> {
+  ): AsyncIterableIterator<[id: string, data: Events[K]]> & AsyncDisposable {
     const { lastEventId, signal, onGap } = knownOptions(options, ['lastEventId', 'signal', 'onGap'])
     if (onGap !== undefined) argument(callable, onGap, 'onGap')
-    const subscribe = (log: EventLog): AsyncIterableIterator<unknown> =>
+    const subscribe = (log: EventLog): AsyncIterableIterator<unknown> & AsyncDisposable =>
       log.subscribe(topic, { lastEventId: lastEventId ?? undefined, signal, onGap })
     const { running } = this.#log
     const events = running === undefined ? delegateTo(this.#log.use(subscribe)) : subscribe(running)
-    return events as AsyncIterableIterator<[string, never]>
+    return events as AsyncIterableIterator<[string, never]> & AsyncDisposable
   }
 }
 
 /**
  * Returns an iterator immediately, and forwards its calls to the `promised` iterator once that is available.
  */
-function delegateTo<T>(promised: Promise<AsyncIterableIterator<T>>): AsyncIterableIterator<T> {
+function delegateTo<T>(
+  promised: Promise<AsyncIterableIterator<T>>,
+): AsyncIterableIterator<T> & AsyncDisposable {
   // Prevent an unhandled rejection. A caller that iterates gets the error from `next`.
   promised.catch(() => {})
   return {
@@ -119,6 +121,9 @@ function delegateTo<T>(promised: Promise<AsyncIterableIterator<T>>): AsyncIterab
     },
     [Symbol.asyncIterator]() {
       return this
+    },
+    async [Symbol.asyncDispose]() {
+      await this.return?.()
     },
   }
 }
