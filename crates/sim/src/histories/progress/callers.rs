@@ -24,9 +24,13 @@ const PAUSE: Duration = Duration::from_millis(200);
 const LEADER_STEP: Duration = Duration::from_millis(100);
 /// `lead` waits for this long before it is a candidate again.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
+/// Such a value does not fit in a datagram.
+const LARGE_BYTES_MIN: usize = 2_000;
 const LARGE_VALUE_BYTES: usize = 4_000;
 const LARGE_VALUE_CHANCE: f64 = 0.05;
 const IMPORTED_VALUES: usize = 1_000;
+/// Reports are written at most once a second, and at this mean rate, which even the slow link carries.
+const REPORT_BYTES_PER_SECOND: f64 = 10_000.0;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Operation {
@@ -38,10 +42,15 @@ pub enum Operation {
     Leader,
     /// Calls `state.update`.
     Update,
+    /// Like [`Operation::Lock`], with a lock that the faulty member never requests.
+    UnrelatedLock,
+    /// Writes a large value under a lock that only the faulty member requests.
+    Report,
 }
 
 impl Operation {
-    pub const ALL: [Operation; 4] =
+    /// The operations of all members.
+    pub const SHARED: [Operation; 4] =
         [Operation::Lock, Operation::Election, Operation::Leader, Operation::Update];
 
     fn lock(self) -> LockKey {
@@ -78,6 +87,8 @@ pub struct Callers {
     pub large_writers: Vec<usize>,
     /// The next holder of [`Operation::Lock`] among these hosts imports 4 MB.
     pub importers: Vec<usize>,
+    /// The size of the value that [`Operation::Report`] writes.
+    pub report_bytes: usize,
     /// A host that has no memory for writes of its own.
     pub full: Option<usize>,
     /// The index of the key that all members update.
@@ -97,6 +108,7 @@ impl Callers {
             users,
             large_writers: Vec::new(),
             importers: Vec::new(),
+            report_bytes: 0,
             full: None,
             updated_key: 0,
             applications: BTreeMap::new(),
@@ -109,6 +121,18 @@ impl Callers {
     /// Starts an application, unless it runs.
     pub fn start(&mut self, host: usize, operation: Operation) {
         self.applications.entry((host, operation)).or_insert((Activity::Idle, self.users.world.now));
+    }
+
+    /// Cuts the pause of an application short.
+    pub fn wake(&mut self, host: usize, operation: Operation) {
+        if let Some((Activity::Idle, at)) = self.applications.get_mut(&(host, operation)) {
+            *at = self.users.world.now;
+        }
+    }
+
+    /// Stops all applications of a host, without releasing their locks.
+    pub fn stop(&mut self, host: usize) {
+        self.applications.retain(|(of, _), _| *of != host);
     }
 
     /// Whether a host has a valid lease for this operation, even if its event loop has not heard of the grant.
@@ -168,7 +192,8 @@ impl Callers {
             let world = &mut users.world;
             *state = if is_granted && may_lock(world, host) {
                 world.command(host, |gossip, _| gossip.begin_hold(request));
-                let work = if *operation == Operation::Lock { Duration::from_millis(5) } else { LEADER_STEP };
+                let leads = matches!(operation, Operation::Election | Operation::Leader);
+                let work = if leads { LEADER_STEP } else { Duration::from_millis(5) };
                 (Activity::Holding { request }, world.now + work)
             } else {
                 world.command(host, |gossip, now| gossip.unlock(now, request));
@@ -195,7 +220,7 @@ impl Callers {
                 if self.users.resolved_at.iter().any(|((caller, _), at)| *caller == host && *at >= since) {
                     successes.push(Success { operation, host, writes: Vec::new() });
                 }
-                (Activity::Idle, self.users.rng.jitter(PAUSE, 0.4))
+                (Activity::Idle, self.pause_after(operation))
             }
             Activity::Holding { request } => {
                 if self.holds(host, operation) {
@@ -205,9 +230,18 @@ impl Callers {
                     }
                 }
                 self.users.world.command(host, |gossip, now| gossip.unlock(now, request));
-                let pause = self.users.rng.jitter(PAUSE, 0.4);
-                (Activity::Idle, if operation == Operation::Lock { pause } else { RESTART_DELAY })
+                (Activity::Idle, self.pause_after(operation))
             }
+        }
+    }
+
+    fn pause_after(&mut self, operation: Operation) -> Duration {
+        match operation {
+            Operation::Election | Operation::Leader => RESTART_DELAY,
+            Operation::Report => {
+                Duration::from_secs_f64((self.report_bytes as f64 / REPORT_BYTES_PER_SECOND).max(1.0))
+            }
+            _ => self.users.rng.jitter(PAUSE, 0.4),
         }
     }
 
@@ -221,7 +255,7 @@ impl Callers {
                 let call = self.users.call(host, self.updated_key, Kind::Change);
                 return Activity::Updating { call, since: self.users.world.now };
             }
-            Operation::Lock => LOCK_TIMEOUT,
+            Operation::Lock | Operation::UnrelatedLock | Operation::Report => LOCK_TIMEOUT,
             Operation::Election | Operation::Leader => LEAD_TIMEOUT,
         };
         let world = &mut self.users.world;
@@ -237,7 +271,8 @@ impl Callers {
             return Vec::new();
         }
         let Users { world, rng, .. } = &mut self.users;
-        let mut sizes = vec![(format!("{operation:?}"), 8)];
+        let bytes = if operation == Operation::Report { self.report_bytes } else { 8 };
+        let mut sizes = vec![(format!("{operation:?}"), bytes)];
         if rng.chance(0.2) {
             sizes.push((format!("{operation:?}/{}", rng.below(1_000)), 40));
         }
@@ -253,7 +288,7 @@ impl Callers {
                 let mut value = vec![0; bytes];
                 rng.fill(&mut value);
                 let version = gossip.set(now, key.as_bytes(), Arc::from(value), None).ok()?.version;
-                Some(Write { key, version, is_large: bytes == LARGE_VALUE_BYTES })
+                Some(Write { key, version, is_large: bytes >= LARGE_BYTES_MIN })
             };
             sizes.into_iter().filter_map(set).collect()
         });

@@ -9,7 +9,7 @@ use hearsay_proto::time::Mono;
 use super::callers::{Callers, Operation, Success};
 use super::exceptions::{FaultyHolder, exception, expected_rate};
 use super::meter::Meter;
-use super::plan::{Fault, LargeWriters, Plan, Role};
+use super::plan::{Failover, Fault, LargeWriters, Plan, Role};
 use crate::histories::Figures;
 use crate::histories::atomic::users::Users;
 
@@ -18,6 +18,9 @@ const TICK: Duration = Duration::from_millis(5);
 const USUAL_TIME: Duration = Duration::from_secs(10);
 /// The import comes after the first delay, so that it cannot hide in it.
 const IMPORT_AFTER: Duration = Duration::from_secs(20);
+/// The failover follows a report at this time, after the first delay and one whole window of the goal.
+const LAST_REPORT_AFTER: Duration = Duration::from_secs(26);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After the fault, every member must succeed again within this time.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
 const SLOW_BYTES_PER_SECOND: f64 = 125_000.0;
@@ -29,7 +32,7 @@ pub struct Measurement {
     pub usual: Meter,
     /// During the whole fault.
     pub actual: Meter,
-    /// Without the time that an exception covers.
+    /// Since the fault or the failover, without the time that an exception covers.
     pub checked: Meter,
 }
 
@@ -48,6 +51,8 @@ pub struct History {
     /// The other end of a failed link.
     pub peer: usize,
     pub holder: FaultyHolder,
+    /// The coordinator that has gone away, and when.
+    departed: Option<(usize, Mono)>,
     fault_began_at: Mono,
     measurements: Measurements,
     excused: BTreeMap<&'static str, Duration>,
@@ -78,6 +83,7 @@ impl History {
             faulty: last,
             peer: 0,
             holder: FaultyHolder::default(),
+            departed: None,
             fault_began_at: Mono::FAR,
             measurements: Measurements::new(),
             excused: BTreeMap::new(),
@@ -100,8 +106,8 @@ impl History {
     }
 
     pub fn healthy(&self) -> impl Iterator<Item = usize> + use<> {
-        let faulty = self.faulty;
-        (0..self.plan.members).filter(move |host| *host != faulty)
+        let (faulty, departed) = (self.faulty, self.departed.map(|(host, _)| host));
+        (0..self.plan.members).filter(move |host| *host != faulty && Some(*host) != departed)
     }
 
     /// The coordinator of the newest term that a healthy member knows.
@@ -114,6 +120,10 @@ impl History {
 
     pub fn fault_age(&self) -> Duration {
         self.callers.users.world.now.since(self.fault_began_at)
+    }
+
+    pub fn failover_age(&self) -> Option<Duration> {
+        self.departed.map(|(_, at)| self.callers.users.world.now.since(at))
     }
 
     /// Whether a flapping link is down now.
@@ -165,14 +175,15 @@ impl History {
         self.callers.start(leader, Operation::Leader);
         self.run_for(Duration::from_secs(1))?;
         for host in 0..self.plan.members {
-            Operation::ALL.into_iter().for_each(|operation| self.callers.start(host, operation));
+            Operation::SHARED.into_iter().for_each(|operation| self.callers.start(host, operation));
         }
+        self.healthy().for_each(|host| self.callers.start(host, Operation::UnrelatedLock));
         let warm_up = Duration::from_secs(1) + self.callers.users.rng.up_to(Duration::from_secs(2));
         self.run_for(warm_up)
     }
 
     fn measure_usual_rates(&mut self) -> Result<(), String> {
-        for operation in Operation::ALL {
+        for operation in Operation::SHARED.into_iter().chain([Operation::UnrelatedLock]) {
             let hosts = self.healthy().take(if operation == Operation::Leader { 1 } else { usize::MAX });
             self.measurements.extend(hosts.map(|host| ((operation, host), Measurement::default())));
         }
@@ -222,14 +233,47 @@ impl History {
     }
 
     fn measure_fault(&mut self) -> Result<(), String> {
-        let mut is_import_due = self.plan.has_import;
-        while self.fault_age() < self.plan.fault_time() {
+        if let Some(bytes) = self.plan.report_bytes {
+            self.callers.report_bytes = bytes;
+            self.callers.start(self.faulty, Operation::Report);
+        }
+        self.measure_until(IMPORT_AFTER)?;
+        if self.plan.has_import {
+            self.callers.importers = self.healthy().collect();
+        }
+        if let Some(failover) = self.plan.failover {
+            self.measure_until(LAST_REPORT_AFTER)?;
+            self.callers.wake(self.faulty, Operation::Report);
+            self.measure_until(LAST_REPORT_AFTER + failover.after_report)?;
+            self.fail_over(failover)?;
+        }
+        self.measure_until(self.plan.fault_time())
+    }
+
+    /// Removes the coordinator, unless that would end the fault. The goal then applies anew.
+    fn fail_over(&mut self, failover: Failover) -> Result<(), String> {
+        let Some(host) = self.coordinator().filter(|host| *host != self.faulty) else { return Ok(()) };
+        self.check_progress()?;
+        self.measurements.retain(|(operation, of), _| *of != host || *operation == Operation::Leader);
+        self.measurements.values_mut().for_each(|measurement| measurement.checked = Meter::default());
+        self.holder.record_failover();
+        self.callers.stop(host);
+        let Users { world, figures, .. } = &mut self.callers.users;
+        if failover.is_graceful {
+            world.leave(host, LEAVE_TIMEOUT)
+        } else {
+            world.crash(host)
+        }
+        figures.count("failovers", 1);
+        self.departed = Some((host, world.now));
+        Ok(())
+    }
+
+    fn measure_until(&mut self, fault_age: Duration) -> Result<(), String> {
+        while self.fault_age() < fault_age {
             if self.plan.fault == Fault::Flapping {
                 let (faulty, is_down) = (self.faulty, self.is_link_down());
                 self.callers.users.world.network.partition(|host| u32::from(is_down && host == faulty));
-            }
-            if is_import_due && self.fault_age() >= IMPORT_AFTER {
-                (self.callers.importers, is_import_due) = (self.healthy().collect(), false);
             }
             let successes = self.tick()?;
             self.holder.record(&self.callers, self.faulty, TICK, &successes);
@@ -253,14 +297,13 @@ impl History {
 
     fn check_progress(&self) -> Result<(), String> {
         let missed = self.measurements.iter().filter_map(|((operation, host), measurement)| {
-            let why = measurement
-                .checked
-                .check(expected_rate(&self.plan, *operation, measurement.usual.rate()))
-                .err()?;
+            let why =
+                measurement.checked.check(expected_rate(self, *operation, measurement.usual.rate())).err()?;
             Some(format!("{operation:?} on host {host}: {why}"))
         });
         let missed = Vec::from_iter(missed.take(3)).join("; ");
-        if missed.is_empty() { Ok(()) } else { Err(format!("beside host {}: {missed}", self.faulty)) }
+        let when = if self.departed.is_some() { " after the failover" } else { "" };
+        if missed.is_empty() { Ok(()) } else { Err(format!("beside host {}{when}: {missed}", self.faulty)) }
     }
 
     fn heal(&mut self) {
@@ -280,7 +323,7 @@ impl History {
     /// Checks that no member stays excluded, whatever it paid during the fault.
     fn check_recovery(&mut self) -> Result<(), String> {
         let operations = [Operation::Lock, Operation::Election, Operation::Update];
-        let hosts = 0..self.plan.members;
+        let hosts = self.healthy().chain([self.faulty]);
         let mut missing =
             Vec::from_iter(hosts.flat_map(|host| operations.map(|operation| (operation, host))));
         while !missing.is_empty() {

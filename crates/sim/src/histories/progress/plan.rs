@@ -52,6 +52,15 @@ pub enum LargeWriters {
     All,
 }
 
+/// How a healthy coordinator goes away during the fault.
+#[derive(Clone, Copy, Debug)]
+pub struct Failover {
+    /// Whether it leaves. Otherwise its process is killed.
+    pub is_graceful: bool,
+    /// The time since the faulty member last tried to write its report.
+    pub after_report: Duration,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub fault: Fault,
@@ -66,6 +75,9 @@ pub struct Plan {
     pub has_import: bool,
     /// How long a flapping link stays down, and then up.
     pub flap: (Duration, Duration),
+    /// The size of a report that the faulty member keeps writing under a lock of its own, if it does.
+    pub report_bytes: Option<usize>,
+    pub failover: Option<Failover>,
 }
 
 impl Plan {
@@ -74,7 +86,8 @@ impl Plan {
     pub fn fault_time(&self) -> Duration {
         let (down, up) = self.flap;
         let cycles = if self.fault == Fault::Flapping { 1 + 40_000 / up.as_millis() as u32 } else { 0 };
-        Duration::from_secs(65).max(cycles * (down + up))
+        let before_failover = if self.failover.is_some() { Duration::from_secs(15) } else { Duration::ZERO };
+        before_failover + Duration::from_secs(65).max(cycles * (down + up))
     }
 
     /// Twelve consecutive seeds draw each fault and each role, and 36 draw each combination.
@@ -85,7 +98,7 @@ impl Plan {
         let large_writers = [LargeWriters::None, LargeWriters::Healthy, LargeWriters::All][rng.below(3)];
         let mut between = |low: u64, high: u64| Duration::from_millis(low + rng.u64() % (high - low));
         let flap = (between(300, 8_000), between(3_000, 10_000));
-        Plan {
+        let mut plan = Plan {
             fault,
             role: ROLES[((seed + seed / faults.len() as u64) % ROLES.len() as u64) as usize],
             members: if rng.chance(0.5) { 3 } else { 5 },
@@ -94,6 +107,23 @@ impl Plan {
             large_writers,
             has_import: fault == Fault::Slow || rng.chance(0.15),
             flap,
-        }
+            report_bytes: None,
+            failover: None,
+        };
+        // Sizes from 2 kB to 1 MB, with each order of magnitude equally likely.
+        let report_bytes = (2_000.0 * 500_f64.powf(rng.below(101) as f64 / 100.0)) as usize;
+        let affects_streams = matches!(fault, Fault::NoTcp | Fault::Slow);
+        plan.report_bytes = (affects_streams || rng.chance(0.5)).then_some(report_bytes);
+        let failover =
+            Failover { is_graceful: rng.chance(0.7), after_report: rng.up_to(Duration::from_secs(5)) };
+        let chance = if affects_streams { 0.75 } else { 0.4 };
+        plan.failover = (plan.survives_failover() && rng.chance(chance)).then_some(failover);
+        plan
+    }
+
+    /// Whether a quorum remains without the coordinator. Of three members, the faulty one must then still vote,
+    /// and store updates.
+    fn survives_failover(&self) -> bool {
+        self.members > 3 || matches!(self.fault, Fault::NoTcp | Fault::Slow | Fault::Far | Fault::Blocked)
     }
 }

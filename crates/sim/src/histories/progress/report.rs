@@ -35,7 +35,10 @@ impl Table {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "| fault | role | lock | election | leader | update |\n|---|---|---|---|---|---|")?;
+        writeln!(
+            f,
+            "| fault | role | lock | election | leader | update | unrelated lock |\n|---|---|---|---|---|---|---|"
+        )?;
         for ((fault, role), row) in &self.rows {
             write!(f, "| {fault:?} | {role:?} |")?;
             for Worst { delay, share } in row.values() {

@@ -10,6 +10,14 @@ fn healthy_members_continue_beside_a_faulty_one() {
     assert_eq!(summary.failed, 0, "{:#?}\n{table}", summary.failures);
 }
 
+/// The first seed that fails if a stuck value blocks all locks after a failover.
+#[test]
+fn a_failover_beside_a_writer_without_tcp_delays_unrelated_locks_once() {
+    let (summary, table) = run_many(29..30, None, 1, None);
+    assert_eq!(summary.failed, 0, "{:#?}\n{table}", summary.failures);
+    assert!(summary.figures.of("s after a failover beside a stuck writer") > 0, "{summary}");
+}
+
 /// Checks a minute whose seconds have these numbers of successes, where ten are usual.
 fn check_minute(successes: impl Fn(usize) -> usize) -> Result<(), String> {
     let mut meter = Meter::default();
