@@ -211,8 +211,8 @@ test('import and require give one copy', async (t) => {
 })
 
 test('classes have the names by which they are exported', async (t) => {
-  const script = `const wrong = Object.entries(require('hearsay')).filter(([name, value]) => /^class /.test(value) && value.name !== name)
-    console.log(wrong.length, Object.values(require('hearsay')).filter((value) => /^class /.test(value)).length > 3)`
+  const script = `const wrong = Object.entries(require('hearsay')).filter(([name, value]) => /^class /.test(String(value)) && value.name !== name)
+    console.log(wrong.length, Object.values(require('hearsay')).filter((value) => /^class /.test(String(value))).length > 3)`
   const { stdout } = await exec(process.execPath, ['--eval', script], { cwd: packed.app })
   t.is(stdout, '0 true\n')
 })
