@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { ROOT } from './tools.mjs'
 
 /** The packages that the sources import. */
-export const BUNDLED = ['@exodus/bytes', 'cross-spawn', 'fastest-levenshtein']
+export const BUNDLED = ['cross-spawn', 'fastest-levenshtein']
 
 /** @typedef {{ version: string, license: string, integrity: string, dependencies?: Record<string, string> }} Locked */
 
