@@ -11,6 +11,7 @@ import test from 'ava'
 import { firstValueFrom } from 'rxjs'
 import { Server } from 'socket.io'
 import { io } from 'socket.io-client'
+import { installedVersion } from '../../ts/common/supported.js'
 import { Cluster, lazyCluster } from '../../ts/index.js'
 import { HearsayModule, type HearsayModuleOptions } from '../../ts/integrations/nestjs.js'
 import {
@@ -138,18 +139,24 @@ async function startApplication(options: HearsayModuleOptions, onApplicationShut
   return { app, cluster: app.get(Cluster), terminate }
 }
 
+// NestJS 10 shuts an imported module down before the module that imports it.
+const sinceNest11 = installedVersion(import.meta.url, '@nestjs/core')?.startsWith('10.') ? test.skip : test
+
 for (const delayMs of [0, 1]) {
-  test(`with delayMs ${delayMs}, timeoutMs aborts an event stream but not a hook that uses the member`, async (t) => {
-    let result: string | undefined
-    const { app, cluster, terminate } = await startApplication({ delayMs, timeoutMs: 50 }, async () => {
-      await sleep(300)
-      result = await cluster.lock('cleanup', () => 'cleaned')
-    })
-    const stream = await fetch(await app.getUrl())
-    await Promise.all([t.throwsAsync(stream.text()), terminate()])
-    t.is(result, 'cleaned')
-    t.false(cluster.health().live)
-  })
+  sinceNest11(
+    `with delayMs ${delayMs}, timeoutMs aborts an event stream but not a hook that uses the member`,
+    async (t) => {
+      let result: string | undefined
+      const { app, cluster, terminate } = await startApplication({ delayMs, timeoutMs: 50 }, async () => {
+        await sleep(300)
+        result = await cluster.lock('cleanup', () => 'cleaned')
+      })
+      const stream = await fetch(await app.getUrl())
+      await Promise.all([t.throwsAsync(stream.text()), terminate()])
+      t.is(result, 'cleaned')
+      t.false(cluster.health().live)
+    },
+  )
 }
 
 test('onApplicationShutdown runs after the node-cron jobs', async (t) => {
