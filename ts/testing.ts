@@ -14,7 +14,7 @@ import { checkWait } from './common/wait.js'
 import { writeBuffersOf } from './common/write-buffers.js'
 import { internalsOf, type WriteBuffer } from './internals.js'
 import type { NativeCluster } from './native.js'
-import { cancelLeaveAtCleanExit } from './operation/leave-now.js'
+import { cancelLeaveAtExit } from './operation/leave-now.js'
 import type { ClusterOptions } from './options/options.js'
 
 /** Maximum members of one test cluster. */
@@ -194,7 +194,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
       bind,
     })
     // The whole cluster ends with this process, so a leave would only wait for partitioned members.
-    cancelLeaveAtCleanExit(cluster)
+    cancelLeaveAtExit(cluster)
     return cluster
   }
 

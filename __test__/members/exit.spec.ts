@@ -88,6 +88,52 @@ test('process.exit(0) leaves after the exit listeners, which run once', async (t
   t.is(server.state.get('last'), 1)
 })
 
+/** Starts a member `c` whose confirmed write no seed has, so that its leave is visible as a warning and an exit code. */
+const STRANDED = `const c = await Cluster.start({ seeds: ['127.0.0.1:9'], joinTimeoutMs: 100 })
+  await c.state.setAndSpread('row', 1)`
+const onExit = (action: string, add = 'on') =>
+  `process.${add}('exit', () => { console.log('listener'); ${action} })`
+
+for (const [title, lines, expected] of [
+  ['an earlier listener exits', [onExit('process.exit()'), STRANDED], 1],
+  ['a later listener exits', [STRANDED, onExit('process.exit()')], 1],
+  ['a listener throws', [STRANDED, onExit('throw new Error()', 'prependListener')], 1],
+  ['a listener exits before that of unref()', [onExit('process.exit()'), STRANDED, 'c.unref()'], 1],
+  ['a listener exits with 0 after that of unref()', [STRANDED, 'c.unref()', onExit('process.exit(0)')], 1],
+  ['a listener exits with 3 after unref()', [onExit('process.exit(3)'), STRANDED, 'c.unref()'], 3],
+] as const) {
+  test(`process.exit(0) leaves and reports lost writes if ${title}`, async (t) => {
+    const { code, stdout, stderr } = await child([...lines, 'process.exit(0)'].join('\n'))
+    t.deepEqual({ code, stdout }, { code: expected, stdout: 'listener\n' }, stderr)
+    t.is(stderr.match(/exiting with confirmed writes/g)?.length, 1)
+  })
+}
+
+test('an exit listener that exits with another code counts as a crash', async (t) => {
+  const { code, stderr } = await child([STRANDED, onExit('process.exit(3)'), 'process.exit(0)'].join('\n'))
+  t.is(code, 3)
+  t.notRegex(stderr, /exiting with confirmed writes/)
+})
+
+for (const listener of ['', `process.on('exit', () => process.exit())`]) {
+  test(`signal-exit's callbacks run once before the leave${listener && ', also if a listener exits'}`, async (t) => {
+    await using server = await Cluster.start()
+    const left = once(server, 'memberLeft')
+    // ava depends on signal-exit, which replaces `process.reallyExit` at its first callback and after its last.
+    const { code, stdout, stderr } = await beside(
+      server,
+      `import { onExit } from 'signal-exit'
+      onExit(() => {})()
+      onExit(() => { c.state.set('last', 1); console.log('callback') })
+      ${listener}
+      process.exit(0)`,
+    )
+    t.deepEqual({ code, stdout }, { code: 0, stdout: 'callback\n' }, stderr)
+    await left
+    t.is(server.state.get('last'), 1)
+  })
+}
+
 test('process.exit(0) waits while a peer keeps acknowledging a bulk write', async (t) => {
   await using server = await Cluster.start()
   // At this rate, the values take 2 s.
@@ -224,6 +270,7 @@ test('stopped members leave no process-wide listener, which would keep a Jest te
     const channels = () => ['net.server.socket', 'http.server.request.start'].filter(hasSubscribers).length
     const lazy = lazyCluster()
     const before = listeners()
+    const { reallyExit } = process
     const cluster = await Cluster.start()
     await nextUseCacheHandler(async () => ({ cluster, pages: cache(cluster, 'pages') })).getExpiration([])
     await Cluster.start({ bind: 'invalid' }).catch(() => {})
@@ -232,6 +279,6 @@ test('stopped members leave no process-wide listener, which would keep a Jest te
     await cluster.stop()
     console.log(channels())
     await lazy.leave()
-    console.log(channels(), listeners() - before)`)
-  t.is(stdout, '2\n0 0\n', stderr)
+    console.log(channels(), listeners() - before, process.reallyExit === reallyExit)`)
+  t.is(stdout, '2\n0 0 true\n', stderr)
 })

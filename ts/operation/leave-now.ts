@@ -11,6 +11,7 @@ import { logEvent, warnOfUnsavedWrites } from '../members/log-records.js'
 import type { NativeCluster } from '../native.js'
 import { hasAnnouncedLeave } from '../state/durability.js'
 import { wantsWritesSaved } from '../state/unsaved-writes.js'
+import { hookExit } from './exit-hook.js'
 
 /**
  * The limit of an exiting process's leave. The addon announces the leave as soon as a peer has all writes or no
@@ -28,12 +29,12 @@ const POLL_INTERVAL_MS = 5
  * @internal Leaves the cluster synchronously, for the process's `exit` event, in which promises no longer
  * settle. This thread blocks while the addon's thread does the work.
  *
- * No caller can get an error, so a loss of writes changes the exit code from 0 to 1.
+ * No caller can get an error, so a loss of writes changes the exit code from 0 to 1, and returns true.
  */
-export function leaveNow(cluster: object): void {
+export function leaveNow(cluster: object): boolean {
   const internals = internalsOf(cluster)
   const { native, log, storagePath } = internals
-  if (native === undefined || log === undefined) return
+  if (native === undefined || log === undefined) return false
   const stranded = internals.strandedWritesError?.()
   const workMs =
     attempt(() => roundTripsOf(cluster).timeoutMs(PENDING_WORK_TIMEOUT_MS)) ?? PENDING_WORK_TIMEOUT_MS
@@ -50,7 +51,9 @@ export function leaveNow(cluster: object): void {
       'Check `seeds`, then repeat the writes.',
     )
   const hasUnsavedWrites = outcome !== 'stopped' && wantsWritesSaved(internals)
-  if ((stranded !== undefined || hasUnsavedWrites) && !Number(process.exitCode)) process.exitCode = 1
+  const hasLostWrites = stranded !== undefined || hasUnsavedWrites
+  if (hasLostWrites) failExit()
+  return hasLostWrites
 }
 
 function beginLeave(cluster: object, native: NativeCluster, workMs: number): void {
@@ -105,56 +108,50 @@ function waitForStop(
   return 'stuck'
 }
 
-/** The members that leave at exit. They share one listener, because Node.js warns of more than ten. */
-const leavingAtExit = new Set<object>()
+/** The members that leave at exit. They share their listeners, because Node.js warns of more than ten. */
+const atExit = perProcess('exit', () => ({
+  members: new Map<object, 'any exit' | 'clean exit'>(),
+  hasLostWrites: false,
+  unhook: undefined as (() => void) | undefined,
+  listener: (): void => leaveMembers(false),
+}))
 
-function leaveAll(): void {
-  for (const cluster of leavingAtExit) leaveNow(cluster)
+function leaveMembers(isClean: boolean): void {
+  for (const [cluster, when] of atExit.members)
+    if ((isClean || when === 'any exit') && leaveNow(cluster)) atExit.hasLostWrites = true
+  // An exit listener may have set the code to 0 again since an earlier call.
+  if (atExit.hasLostWrites) failExit()
+}
+
+function failExit(): void {
+  if (!Number(process.exitCode)) process.exitCode = 1
+}
+
+function register(cluster: object, when: 'any exit' | 'clean exit'): void {
+  if (atExit.members.size === 0) {
+    // An empty event loop and an uncaught error emit only this event.
+    process.on('exit', atExit.listener)
+    atExit.unhook = hookExit(() => leaveMembers(!Number(process.exitCode)))
+  }
+  if (!atExit.members.has(cluster)) void internalsOf(cluster).stopped?.then(() => cancelLeaveAtExit(cluster))
+  atExit.members.set(cluster, when)
 }
 
 /** @internal Leaves the cluster when the process exits, unless the member has stopped by then. */
 export function leaveAtExit(cluster: object): void {
-  cancelLeaveAtCleanExit(cluster)
-  if (leavingAtExit.has(cluster)) return
-  if (leavingAtExit.size === 0) process.once('exit', leaveAll)
-  leavingAtExit.add(cluster)
-  void internalsOf(cluster).stopped?.then(() => {
-    leavingAtExit.delete(cluster)
-    if (leavingAtExit.size === 0) process.off('exit', leaveAll)
-  })
+  register(cluster, 'any exit')
+  // Exit listeners that the application has added so far may still use their member.
+  process.off('exit', atExit.listener).on('exit', atExit.listener)
 }
 
-/** The members that keep the process alive. For them, the exit code 0 can only come from `process.exit`. */
-const cleanExit = perProcess('clean exit', () => ({
-  members: new Set<object>(),
-  listener: leaveAfterListeners,
-}))
-
-/**
- * The application's exit listeners may still use their member, and Node.js has no event after them. So this one
- * calls those that follow it, leaves, and then completes the exit, or Node.js would call them again.
- */
-function leaveAfterListeners(code: number): void {
-  if (code !== 0 || cleanExit.members.size === 0) return
-  const listeners = process.rawListeners('exit')
-  const later = listeners.slice(listeners.indexOf(leaveAfterListeners) + 1)
-  try {
-    for (const listener of later) listener.call(process, code)
-  } finally {
-    for (const cluster of cleanExit.members) leaveNow(cluster)
-  }
-  if (later.length > 0) process.exit()
-}
-
-/** @internal Leaves the cluster at `process.exit(0)`. Other exit codes count as crashes. */
+/** @internal Leaves the cluster at `process.exit(0)`, after all exit listeners. Other exit codes count as crashes. */
 export function leaveAtCleanExit(cluster: object): void {
-  if (cleanExit.members.size === 0) process.on('exit', cleanExit.listener)
-  cleanExit.members.add(cluster)
-  void internalsOf(cluster).stopped?.then(() => cancelLeaveAtCleanExit(cluster))
+  register(cluster, 'clean exit')
 }
 
-/** @internal Undoes {@link leaveAtCleanExit}. */
-export function cancelLeaveAtCleanExit(cluster: object): void {
-  cleanExit.members.delete(cluster)
-  if (cleanExit.members.size === 0) process.off('exit', cleanExit.listener)
+/** @internal Undoes {@link leaveAtExit} and {@link leaveAtCleanExit}. */
+export function cancelLeaveAtExit(cluster: object): void {
+  if (!atExit.members.delete(cluster) || atExit.members.size > 0) return
+  process.off('exit', atExit.listener)
+  atExit.unhook?.()
 }
