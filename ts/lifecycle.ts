@@ -238,8 +238,8 @@ export class Lifecycle implements ComponentHost {
    * process killed before it has left.
    */
   #handleTimeoutMs(phaseMs: number): number {
-    const { dockerDeadline } = internalsOf(this.#cluster)
-    if (dockerDeadline === undefined) return Math.max(phaseMs, this.#unusedShutdownMs)
+    const { dockerDeadline, waitedForHoldersMs = 0 } = internalsOf(this.#cluster)
+    if (dockerDeadline === undefined) return Math.max(phaseMs - waitedForHoldersMs, this.#unusedShutdownMs)
     return Math.max(0, dockerDeadline - performance.now())
   }
 

@@ -26,7 +26,7 @@ import fastify from 'fastify'
 import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { WebSocket, WebSocketServer } from 'ws'
-import { Cluster } from '../../ts/index.js'
+import { Cluster, type Held } from '../../ts/index.js'
 import { internalsOf } from '../../ts/internals.js'
 import { type ClosableServer, defaultDelayMs } from '../../ts/operation/shutdown.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -241,6 +241,52 @@ test('shutdown() aborts the signal of a lock without a function, and waits for i
   t.true(held.valid)
   await held.release()
   await ending
+})
+
+for (const form of ['function', 'handle']) {
+  test(`the holder of a lock with a ${form} can make atomic updates during shutdown()`, async (t) => {
+    await using group = await createSteadyCluster(2)
+    const [other, worker] = group.running as [Cluster, Cluster]
+    const locked = gate()
+    const save = async (lock: Held) => {
+      locked.open()
+      await once(lock.signal, 'abort')
+      await sleep(100)
+      await worker.state.update('progress', () => 1, { lock, ...PATIENT })
+    }
+    const job =
+      form === 'function'
+        ? worker.lock('job', save, PATIENT)
+        : worker.lock('job', PATIENT).then((lock) => save(lock).finally(() => lock.release()))
+    await locked.opened
+    await Promise.all([job, worker.shutdown({ delayMs: 0, timeoutMs: 600_000 })])
+    t.is(other.state.get('progress'), 1)
+  })
+}
+
+test('shutdown() rejects waiting and new lock calls while it waits for a holder', async (t) => {
+  const cluster = await startSteadyMember()
+  const held = await cluster.lock('job')
+  const waiting = t.throwsAsync(cluster.lock('job', PATIENT), { code: 'ERR_HEARSAY_STOPPED' })
+  const ending = cluster.shutdown({ delayMs: 0, timeoutMs: 600_000 })
+  await waiting
+  await t.throwsAsync(cluster.lock('other'), { code: 'ERR_HEARSAY_STOPPED' })
+  t.true(held.valid)
+  await held.release()
+  await ending
+})
+
+test('shutdown() waits for no leader that runs until an update fails', async (t) => {
+  const cluster = await startSteadyMember({ logger: {} })
+  const leading = gate()
+  cluster.lead('task', async (held) => {
+    leading.open()
+    while (held.valid) await cluster.state.update('round', () => Math.random())
+  })
+  await leading.opened
+  const held = await cluster.lock('job')
+  held.signal.addEventListener('abort', () => sleep(50).then(() => held.release()))
+  await t.notThrowsAsync(cluster.shutdown({ delayMs: 0, timeoutMs: 600_000 }))
 })
 
 test('leave() gives up a lock that is never released, and names only that lock in the log', async (t) => {

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs'
-import { attempt } from '../common/errors.js'
-import { after, type Timer } from '../common/timers.js'
+import { attempt, stoppedError } from '../common/errors.js'
+import { after, performance, type Timer } from '../common/timers.js'
 import type { ClusterInternals } from '../internals.js'
 
 /** Docker and Podman kill a process 10 s after SIGTERM by default, and the member needs time to leave. */
@@ -45,17 +45,20 @@ export function stepDownHalfway({ elections }: ClusterInternals, timeoutMs: numb
 }
 
 /**
- * Asks leaders and lock holders to finish, and waits for the leaders. Unlike during the leave, lock requests still
- * work, so a leader can save its progress with an atomic update. `timeoutMs` began at `startedAt`.
+ * Asks leaders and lock holders to finish, and waits for them. Unlike during the leave, they can save their progress
+ * with atomic updates. Other lock requests work until the leaders have finished. `timeoutMs` began at `startedAt`.
  */
-export async function finishLeaders(
-  { elections, leaderRuns, locks }: ClusterInternals,
+export async function finishLeadersAndHolders(
+  internals: ClusterInternals,
   startedAt: number,
   timeoutMs: number,
 ): Promise<void> {
+  const { elections, leaderRuns, locks } = internals
+  const deadline = startedAt + timeoutMs - Math.min(LEAVE_SHARE * timeoutMs, LEAVE_SHARE_MAX_MS)
   elections.abort()
   locks?.abortGrantedBefore(Number.POSITIVE_INFINITY)
-  await leaderRuns?.untilFinished(
-    startedAt + timeoutMs - Math.min(LEAVE_SHARE * timeoutMs, LEAVE_SHARE_MAX_MS),
-  )
+  await leaderRuns?.untilFinished(deadline)
+  const holdersSince = performance.now()
+  await locks?.finishHolders(stoppedError(), Math.floor(deadline - holdersSince))
+  internals.waitedForHoldersMs = performance.now() - holdersSince
 }

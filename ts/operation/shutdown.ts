@@ -21,7 +21,12 @@ import {
   spareUnsentResponses,
 } from './connections.js'
 import { http2SessionsOf } from './http2-sessions.js'
-import { dockerJobTimeoutMs, finishLeaders, stepDownBesideJobs, stepDownHalfway } from './job-drain.js'
+import {
+  dockerJobTimeoutMs,
+  finishLeadersAndHolders,
+  stepDownBesideJobs,
+  stepDownHalfway,
+} from './job-drain.js'
 import type { OperatedCluster } from './operated.js'
 
 /**
@@ -73,7 +78,8 @@ export interface ShutdownOptions {
    * the remaining time, in addition to the default timeout of `leave`.
    *
    * Functions of `lead` and `leadEach` are aborted when the servers have closed, or after half of this time.
-   * They can take locks and make atomic updates until its last fifth, or its last 2 s if that is less.
+   * They can take locks until its last fifth, or its last 2 s if that is less. They and the holders of locks can
+   * make atomic updates for as long.
    *
    * If you omit it in a Docker container, node-cron jobs, those updates and locks without a function have only
    * until 8 s after the call.
@@ -310,7 +316,7 @@ export function shutDown(
     stepDownBesideJobs(internals)
     await Promise.all([jobs, closing])
     halfway.cancel()
-    await finishLeaders(internals, startedAt, jobsMs)
+    await finishLeadersAndHolders(internals, startedAt, jobsMs)
     internals.shutdownDeadline = deadline
     await cluster.leave()
   }
