@@ -1,6 +1,8 @@
 /** The undocumented parts of `process`, which Bun and Deno have too. */
 const exiting = process as NodeJS.Process & { reallyExit(code?: number): never; _exiting?: boolean }
-const runtime = globalThis as unknown as EventTarget & { Deno?: { exitCode: number } }
+const runtime = globalThis as unknown as EventTarget & {
+  Deno?: { exitCode: number; exit(code?: number): never }
+}
 
 /**
  * Calls `hook` after the exit listeners of `process.exit`, also if one of them exits or throws, and at `Deno.exit`.
@@ -8,20 +10,16 @@ const runtime = globalThis as unknown as EventTarget & { Deno?: { exitCode: numb
  */
 export function hookExit(hook: () => void): () => void {
   const unwrap = wrapReallyExit(hook)
+  const unwrapDeno = wrapDenoExit(hook)
   // After an error in a listener, Node.js skips `reallyExit` and keeps the exit code 0.
   const onError = (): void => {
     if (exiting._exiting) hook()
   }
-  const onUnload = (): void => {
-    process.exitCode = runtime.Deno?.exitCode
-    hook()
-  }
   process.on('uncaughtExceptionMonitor', onError)
-  if (runtime.Deno) runtime.addEventListener('unload', onUnload)
   return () => {
     unwrap()
+    unwrapDeno?.()
     process.off('uncaughtExceptionMonitor', onError)
-    if (runtime.Deno) runtime.removeEventListener('unload', onUnload)
   }
 }
 
@@ -49,5 +47,23 @@ function wrapReallyExit(hook: () => void): () => void {
     // Another version of hearsay may have wrapped it since.
     if (Object.getOwnPropertyDescriptor(process, 'reallyExit')?.get === get)
       Object.defineProperty(process, 'reallyExit', { writable: true, value: assigned })
+  }
+}
+
+/** `Deno.exit` emits only `unload`. A listener that is added at the call runs after those of the application. */
+function wrapDenoExit(hook: () => void): (() => void) | undefined {
+  const { Deno } = runtime
+  if (Deno === undefined) return undefined
+  const { exit } = Deno
+  const wrapper: typeof exit = (code) => {
+    runtime.addEventListener('unload', () => {
+      process.exitCode = Deno.exitCode
+      hook()
+    })
+    return exit(code)
+  }
+  Deno.exit = wrapper
+  return () => {
+    if (Deno.exit === wrapper) Deno.exit = exit
   }
 }

@@ -10,7 +10,10 @@ import { isMainThread, parentPort, Worker } from 'node:worker_threads'
 import type * as Hearsay from '../../../ts/index.js'
 
 declare const Bun: { serve(options: object): Hearsay.RuntimeServer & { port: number } }
-declare const Deno: { serve(options: object): Hearsay.RuntimeServer & { addr: { port: number } } }
+declare const Deno: {
+  serve(options: object): Hearsay.RuntimeServer & { addr: { port: number } }
+  exit(code: number): never
+}
 
 const { Cluster, MerkleTree }: typeof Hearsay = await import('hearsay' as string)
 const timeoutMs = 60_000
@@ -71,6 +74,15 @@ async function runWorker(seed: string): Promise<void> {
   await stopped
 }
 
+/** Writes, and exits with the runtime's own function instead of leaving. */
+async function runScript(seed: string): Promise<void> {
+  const cluster = await Cluster.start({ seeds: [seed] })
+  await cluster.ready({ timeoutMs })
+  cluster.state.set('result', 'done')
+  if (process.versions.deno) Deno.exit(0)
+  process.on('exit', () => process.exit()).exit(0)
+}
+
 /** Checks the addon's fast path for frequent calls: results, errors, and calls after a stop. */
 async function checkFrequentCalls(): Promise<void> {
   const tree = new MerkleTree([['key/0', 'value 0']])
@@ -108,12 +120,16 @@ async function runPrimary(): Promise<void> {
   assert.equal((await slow).join(''), 'slow')
   await Promise.all([exited, left])
   assert.equal(cluster.state.get('farewell'), 'bye')
+  const script = fork(fileURLToPath(import.meta.url), [cluster.self.address, 'script'])
+  const [status] = await Promise.all([once(script, 'exit'), once(cluster, 'memberLeft')])
+  assert.deepEqual([status, cluster.state.get('result')], [[0, null], 'done'])
   await cluster.leave()
   console.log(`smoke test on ${process.versions.bun ?? process.versions.deno ?? process.versions.node}`)
 }
 
 if (isMainThread) {
-  await (process.argv[2] === undefined ? runPrimary() : runWorker(process.argv[2]))
+  const [seed, role] = process.argv.slice(2)
+  await (seed === undefined ? runPrimary() : role === 'script' ? runScript(seed) : runWorker(seed))
   process.exit(0)
 }
 await checkFrequentCalls()
