@@ -38,15 +38,13 @@ test('a member that fails to share tags is stopped, so that another can replace 
   const tags = new SharedTags()
   // JSON cannot encode NaN, so writing the tag fails once the member runs.
   await tags.publish(['prices'], { expire: Number.NaN })
-  const members: Cluster[] = []
-  tags.keep(async () => {
-    const member = await Cluster.start({ bind: '127.0.0.1:0', seeds: [] })
-    t.teardown(() => member.stop())
-    members.push(member)
-    return member
-  })
+  await using member = await Cluster.start({ bind: '127.0.0.1:0', seeds: [] })
+  let starts = 0
+  // The replacement never starts, or it would outlive this test and be replaced in turn.
+  tags.keep(async () => (++starts === 1 ? member : new Promise<never>(() => {})))
   await tags.joined()
-  await until(() => members[0]?.health().live === false)
+  await until(() => starts === 2)
+  t.false(member.health().live)
   t.is(tags.cluster, undefined)
 })
 
