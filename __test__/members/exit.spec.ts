@@ -119,7 +119,7 @@ for (const listener of ['', `process.on('exit', () => process.exit())`]) {
   test(`signal-exit's callbacks run once before the leave${listener && ', also if a listener exits'}`, async (t) => {
     await using server = await Cluster.start()
     const left = once(server, 'memberLeft')
-    // ava depends on signal-exit, which replaces `process.reallyExit` at its first callback and after its last.
+    // signal-exit replaces `process.reallyExit` at its first callback and after its last.
     const { code, stdout, stderr } = await beside(
       server,
       `import { onExit } from 'signal-exit'
