@@ -4,11 +4,11 @@ import { deepStrictEqual } from 'node:assert'
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { createServer } from 'node:http'
+import { createRequire } from 'node:module'
 import { createServer as createTcpServer } from 'node:net'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import * as hocuspocus from '@hocuspocus/server'
-import { Aedes } from 'aedes'
 import { connectAsync } from 'mqtt'
 import { createResumableStreamContext } from 'resumable-stream/generic'
 import { lastValueFrom, of, toArray } from 'rxjs'
@@ -33,6 +33,8 @@ async function start(root, name, seeds) {
   const io = new Server(http, { adapter: createAdapter(cluster), connectionStateRecovery: {} })
   const { HearsayEmitter, HearsayPersistence } = await load('integrations/mqemitter.js')
   const persistence = new HearsayPersistence(cluster)
+  // Each release runs the aedes that it was tested with.
+  const { Aedes } = createRequire(join(root, 'package.json'))('aedes')
   const aedes = await Aedes.createBroker({ mq: new HearsayEmitter(cluster), persistence })
   const tcp = await listening(createTcpServer(aedes.handle))
   const { HearsayDocuments } = await load('integrations/hocuspocus.js')
