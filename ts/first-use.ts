@@ -4,7 +4,6 @@ import type { Cluster } from './cluster.js'
 import { warnOnce } from './common/check.js'
 import { bound } from './common/context.js'
 import { attempt, codeOf, HearsayError, messageOf } from './common/errors.js'
-import { getOrMake } from './common/maps.js'
 import { perProcess } from './common/per-process.js'
 import { after, type Timer } from './common/timers.js'
 import { limitReporterOf } from './internals.js'
@@ -104,7 +103,7 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
       this.#openOnCluster(checkedCluster(source))
       return
     }
-    this.#starter = getOrMake(starters, source, () => createStarter(source)) as ClusterStarter<C>
+    this.#starter = starters.getOrInsertComputed(source, () => createStarter(source)) as ClusterStarter<C>
     // Ignore a failure to open the resource here: the first call of `use` retries, and gets the error.
     this.#starter.whenStarted((cluster) => attempt(() => this.#openOnCluster(cluster)))
   }

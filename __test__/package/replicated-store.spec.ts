@@ -4,7 +4,6 @@ import { appendFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
-import { getOrMake } from '../../ts/common/maps.js'
 import type { Cluster } from '../../ts/index.js'
 import { scratch } from '../support/backups.js'
 import { copyExample, load, root } from '../support/example-copy.js'
@@ -34,7 +33,7 @@ async function startFilledStore(t: ExecutionContext, keys: string[], before: num
   t.teardown(() => tc.stopAll())
   const clusters: Cluster[] = tc.clusters
   const shards = new Map<number, string[]>()
-  for (const key of keys) getOrMake(shards, shardOf(key), () => []).push(key)
+  for (const key of keys) shards.getOrInsertComputed(shardOf(key), () => []).push(key)
   const seed = (index: number) =>
     shards.forEach(
       (own, id) => void new Shard(join(path(index), `${id}.jsonl`)).merge(own.map((key) => item(key))),

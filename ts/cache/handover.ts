@@ -1,5 +1,4 @@
 import type { Clock } from '../common/clock.js'
-import { getOrMake } from '../common/maps.js'
 import { classifyFailure } from '../common/peer-failure.js'
 import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
@@ -186,7 +185,7 @@ export class CacheHandover {
         if (entry.wasRead !== wasRead || this.#transferred.has(entry)) continue
         const owner = this.#peers.ownership.nextOwner(key, unavailable)
         if (owner === undefined) return []
-        getOrMake(byOwner, owner, none).push(key)
+        byOwner.getOrInsertComputed(owner, none).push(key)
       }
     }
     return Array.from(byOwner, ([owner, keys]) => ({ owner, keys, next: 0 }))

@@ -1,6 +1,5 @@
 import { BoundedMap } from '../common/bounded.js'
 import type { Clock } from '../common/clock.js'
-import { getOrMake } from '../common/maps.js'
 import type { BlockReport, Responsiveness } from '../common/responsiveness.js'
 
 /**
@@ -105,7 +104,7 @@ export class SkippedMembers {
   /** Settles like `wait`, or resolves with undefined as soon as the member is skipped. */
   unlessSkipped<T>(name: string, wait: Promise<T>): Promise<T | undefined> {
     return new Promise((resolve, reject) => {
-      const waiters = getOrMake(this.#waiters, name, () => new Set())
+      const waiters = this.#waiters.getOrInsertComputed(name, () => new Set())
       waiters.add(resolve)
       wait.then(resolve, reject).finally(() => {
         if (waiters.delete(resolve) && waiters.size === 0) this.#waiters.delete(name)

@@ -1,4 +1,3 @@
-import { getOrMake } from '../common/maps.js'
 import { plain } from '../common/plain.js'
 import type { RestoreResult } from '../operation/http/backup-format.js'
 import type { RestoreUnit } from './backup-file.js'
@@ -37,7 +36,7 @@ export class RestoreReport {
     const { namespace, key } = entry
     this.lines += lines
     this.totals[action]++
-    getOrMake(this.#byNamespace, namespace, zeroCounts)[action]++
+    this.#byNamespace.getOrInsertComputed(namespace, zeroCounts)[action]++
     if ('sum' in entry) this.#counters++
     if (reason !== undefined) this.#skippedByReason.set(reason, (this.#skippedByReason.get(reason) ?? 0) + 1)
     if ((action !== 'created' && action !== 'changed') || this.#changes.length === LISTED_CHANGES_MAX) return

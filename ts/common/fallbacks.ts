@@ -1,4 +1,3 @@
-import { getOrMake } from './maps.js'
 import { performance } from './timers.js'
 
 /** Each feature that can give up on a peer, and the weaker result with which it then continues. */
@@ -45,7 +44,12 @@ export class Fallbacks {
   readonly #byFeature = new Map<FallbackFeature, FeatureFallbacks>()
 
   record(feature: FallbackFeature, member?: string, now: number = performance.now()): void {
-    const found = getOrMake(this.#byFeature, feature, () => ({ feature, count: 0, member, episodes: [] }))
+    const found = this.#byFeature.getOrInsertComputed(feature, () => ({
+      feature,
+      count: 0,
+      member,
+      episodes: [],
+    }))
     found.count++
     found.member = member
     const [latest = Number.NEGATIVE_INFINITY] = found.episodes

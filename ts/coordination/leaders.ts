@@ -1,6 +1,5 @@
 import { attempt } from '../common/errors.js'
 import { countMalformed, expectMalformed } from '../common/malformed.js'
-import { getOrMake } from '../common/maps.js'
 import type { Member } from '../common/member.js'
 import { isCount, isString, recordOf } from '../common/shapes.js'
 import { clearInterval, setInterval } from '../common/timers.js'
@@ -165,7 +164,7 @@ export function listLeaders(state: State, members: readonly Member[]): LedTask[]
     const member = head === '' ? undefined : names.get(key.slice(end))
     if (member === undefined) continue
     const found = { space, task: key.slice(head.length, end), member, key }
-    const rival = getOrMake(newest, key.slice(0, end), () => found)
+    const rival = newest.getOrInsertComputed(key.slice(0, end), () => found)
     // Reading a value costs more than listing its key, and few tasks have two announcements.
     if (rival !== found && tokenOf(key) > tokenOf(rival.key)) newest.set(key.slice(0, end), found)
   }

@@ -8,7 +8,6 @@ import { checkedCluster } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
 import { argument, boolean, fitsUtf8, integer, object, only } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
-import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
 import { epochMs } from '../common/timers.js'
 import { TTL_MAX_MS } from '../common/ttl.js'
@@ -47,8 +46,8 @@ const openSets = perProcess(
  */
 export function counters(cluster: CountersCluster, name: string, options: CountersOptions = {}): Counters {
   const { expose, ttlMs } = checkOptions(options, '')
-  const sets = getOrMake(openSets, checkedCluster(cluster), () => new Map())
-  const open = getOrMake(sets, argument(checkName, name, 'name'), () => ({
+  const sets = openSets.getOrInsertComputed(checkedCluster(cluster), () => new Map())
+  const open = sets.getOrInsertComputed(argument(checkName, name, 'name'), () => ({
     set: new ClusterCounters(cluster, name, ttlMs, epochMs),
     ttlMs,
   }))

@@ -10,7 +10,6 @@ import {
   periodOf,
 } from '../common/counter-layout.js'
 import { codeOf } from '../common/errors.js'
-import { getOrMake } from '../common/maps.js'
 import type { WaitOptions } from '../common/wait.js'
 import type { Inbound } from '../messages/inbound.js'
 import type { State } from '../state/state.js'
@@ -91,7 +90,7 @@ export class Ledger {
     const [totals, floor] = [new Map<string, CounterTotal>(), this.#floor]
     const isEntry = (value: unknown): value is unknown => isSum(value) || isBase(value) || isPeriod(value)
     for (const [stateKey, value] of this.#host.inbound.entries(prefix, isEntry))
-      getOrMake(totals, counterKeyOf(stateKey), () => new CounterTotal(floor)).add(stateKey, value)
+      totals.getOrInsertComputed(counterKeyOf(stateKey), () => new CounterTotal(floor)).add(stateKey, value)
     totals.delete('')
     return totals
   }

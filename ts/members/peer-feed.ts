@@ -1,6 +1,5 @@
 import { packedMembers } from '../addon/natives.js'
 import { attempt } from '../common/errors.js'
-import { getOrMake } from '../common/maps.js'
 import type { Member } from '../common/member.js'
 import { isLive } from '../common/member.js'
 import type { Lagged } from './events.js'
@@ -124,4 +123,4 @@ const feeds = new WeakMap<FeedCluster, PeerFeed>()
 
 /** Returns the feed that all features of a cluster share. */
 export const peerFeedOf = (cluster: FeedCluster): PeerFeed =>
-  getOrMake(feeds, cluster, () => new PeerFeed(cluster))
+  feeds.getOrInsertComputed(cluster, () => new PeerFeed(cluster))

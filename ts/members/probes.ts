@@ -1,4 +1,3 @@
-import { getOrMake } from '../common/maps.js'
 import type { RoundTrips } from '../common/round-trips.js'
 
 /** How often unanswered probes are checked. */
@@ -90,7 +89,7 @@ export class Probes {
 
   #watch(member: string): WatchedMember {
     const begin = (): WatchedMember => ({ waiting: new Set(), missedChecks: undefined, isProbing: false })
-    const watched = getOrMake(this.#watched, member, begin)
+    const watched = this.#watched.getOrInsertComputed(member, begin)
     this.#scheduleCheck()
     return watched
   }

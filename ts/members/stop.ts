@@ -1,4 +1,3 @@
-import { getOrMake } from '../common/maps.js'
 import { internalsOf } from '../internals.js'
 
 const listenersOf = new WeakMap<object, Set<() => void>>()
@@ -8,7 +7,7 @@ const listenersOf = new WeakMap<object, Set<() => void>>()
  * call and frees the listener, which a `then` on the member's promise could not do.
  */
 export function onMemberStop(cluster: object, listener: () => void): () => void {
-  const listeners = getOrMake(listenersOf, cluster, () => {
+  const listeners = listenersOf.getOrInsertComputed(cluster, () => {
     const added = new Set<() => void>()
     void internalsOf(cluster).stopped?.then(() => {
       listenersOf.delete(cluster)

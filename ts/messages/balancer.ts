@@ -3,7 +3,6 @@ import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { linkedAbortController, offAbort, onAbort } from '../common/abort.js'
 import { boolean, object, oneOf } from '../common/check.js'
 import { AbortError, attempt, fromNative, HearsayError } from '../common/errors.js'
-import { getOrMake } from '../common/maps.js'
 import { DRAINING_TAG, filterTags, hasTags, type Member } from '../common/member.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import type { Responsiveness } from '../common/responsiveness.js'
@@ -236,7 +235,7 @@ export class LoadBalancer {
     if (!idempotent) return send(member, timeoutMs, signal)
     const { controller, unlink } = linkedAbortController(signal)
     const failOver = (): void => controller.abort(FAILOVER_REASON)
-    const failovers = getOrMake(this.#failovers, member, () => new Set()).add(failOver)
+    const failovers = this.#failovers.getOrInsertComputed(member, () => new Set()).add(failOver)
     try {
       return await send(member, timeoutMs, controller.signal)
     } catch (error) {
@@ -252,7 +251,7 @@ export class LoadBalancer {
   #groupFor(wanted: Readonly<Record<string, string>>, topic: string): MemberGroup {
     const sorted = Object.entries(wanted).sort(([a], [b]) => (a < b ? -1 : 1))
     const key = JSON.stringify([topic, sorted])
-    return getOrMake(this.#groups, key, () => {
+    return this.#groups.getOrInsertComputed(key, () => {
       if (this.#groups.size >= MEMBER_GROUPS_MAX) {
         for (const [old, { active }] of this.#groups) if (active === 0) this.#groups.delete(old)
       }

@@ -1,5 +1,4 @@
 import { attempt, callAddon, fromNative, type HearsayError } from '../common/errors.js'
-import { getOrMake } from '../common/maps.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import type { Operation, Tracing } from '../common/tracing.js'
 import type { NativeCluster } from '../native.js'
@@ -57,7 +56,7 @@ export class Subscriptions {
   /** Adds a subscriber, and returns a function that removes it. */
   add(native: NativeCluster, topic: Topic, handler: Handler): () => void {
     const { full } = topic
-    const subscription = getOrMake(this.#subscriptions, full, (): Subscription => {
+    const subscription = this.#subscriptions.getOrInsertComputed(full, (): Subscription => {
       callAddon(native, (n) => n.subscribe(full))
       return { ...topic, handlers: new Set(), snapshot: undefined }
     })

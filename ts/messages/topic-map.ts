@@ -13,6 +13,12 @@ export class TopicMap<T extends Topic = Topic> extends Map<string, T> {
     return super.set(full, topic)
   }
 
+  override getOrInsertComputed(full: string, make: (full: string) => T): T {
+    // The inherited method would not call `set`.
+    if (!this.has(full)) this.set(full, make(full))
+    return this.get(full) as T
+  }
+
   override delete(full: string): boolean {
     const topic = this.get(full)
     if (topic !== undefined) this.#count(topic, -1)

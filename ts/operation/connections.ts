@@ -1,6 +1,5 @@
 import { once } from 'node:events'
 import { Server, Socket } from 'node:net'
-import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
 import { nextTurn } from '../common/timers.js'
 
@@ -31,7 +30,7 @@ const handedSockets = perProcess('handed TLS sockets', () => new WeakMap<Server,
 
 /** Adds a TLS connection to {@link socketsOf}, for a server that did not accept that connection itself. */
 export function recordHandedSocket(server: Server, socket: Socket): void {
-  const sockets = getOrMake(handedSockets, server, () => new Set<Socket>())
+  const sockets = handedSockets.getOrInsertComputed(server, () => new Set<Socket>())
   if (!sockets.has(socket)) sockets.add(socket.once('close', () => sockets.delete(socket)))
 }
 

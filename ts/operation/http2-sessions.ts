@@ -2,7 +2,6 @@
 // A request that crosses the GOAWAY frame is refused with `REFUSED_STREAM`. It has not run, so a retry is safe.
 import type { Http2Session, Http2Stream } from 'node:http2'
 import type { Server, Socket } from 'node:net'
-import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
 import { socketsOf } from './connections.js'
 
@@ -56,5 +55,5 @@ const sessionsByServer = perProcess('HTTP/2 sessions', () => new WeakMap<Server,
  */
 export function http2SessionsOf(server: Server, accepted?: Socket): Http2Sessions | undefined {
   if (!('updateSettings' in server)) return undefined
-  return getOrMake(sessionsByServer, server, () => new Http2Sessions(server, accepted))
+  return sessionsByServer.getOrInsertComputed(server, () => new Http2Sessions(server, accepted))
 }

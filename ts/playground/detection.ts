@@ -1,4 +1,3 @@
-import { getOrMake } from '../common/maps.js'
 import type { Fleet, Node } from './fleet.js'
 import type { Detection, Link, Liveness, Mark } from './model.js'
 
@@ -38,7 +37,7 @@ export class DetectionTracker {
   }
 
   mark(member: string, mark: Mark): void {
-    const marks = getOrMake(this.#marks, member, () => [])
+    const marks = this.#marks.getOrInsertComputed(member, () => [])
     if (marks.push(mark) > MARKS_MAX) marks.shift()
   }
 
@@ -96,7 +95,7 @@ export class DetectionTracker {
   }
 
   #addSample(member: string, at: number, phi: number | null): void {
-    const samples = getOrMake(this.#phi, member, () => [])
+    const samples = this.#phi.getOrInsertComputed(member, () => [])
     // JSON has no Infinity.
     const rounded = phi === null ? null : Math.round(100 * Math.min(999, phi)) / 100
     if (samples.push([at, rounded]) > SAMPLES_MAX) samples.shift()

@@ -1,4 +1,3 @@
-import { getOrMake } from '../common/maps.js'
 import type { Fleet, Node } from './fleet.js'
 import type { Heartbeats, Rise } from './model.js'
 import type { PacketEvent } from './wiretap.js'
@@ -67,7 +66,7 @@ export class HeartbeatTracker {
     const previous = this.#lastArrival.get(pair(from, to))
     this.#lastArrival.set(pair(from, to), at)
     if (previous === undefined) return
-    const intervals = getOrMake(this.#intervals, from, () => [])
+    const intervals = this.#intervals.getOrInsertComputed(from, () => [])
     intervals.push([Math.round(at), Math.round(at - previous)])
     if (intervals.length > INTERVALS_MAX) intervals.shift()
   }

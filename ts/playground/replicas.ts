@@ -1,5 +1,4 @@
 import type { Cluster } from '../cluster.js'
-import { getOrMake } from '../common/maps.js'
 import type { ClusterRing } from '../coordination/ring/index.js'
 import type { Fleet, Node } from './fleet.js'
 import { type KeyRow, type Repair, SAMPLE, type Side, type View } from './model.js'
@@ -55,7 +54,7 @@ export class ReplicaTracker {
 
   /** Takes a change of a member's replica. */
   observe(member: Cluster, { key, version }: { key: string; version: string }, isRemote: boolean): void {
-    if (this.#writes.has(key)) getOrMake(this.#versions, member, () => new Map()).set(key, version)
+    if (this.#writes.has(key)) this.#versions.getOrInsertComputed(member, () => new Map()).set(key, version)
     if (this.#repair === undefined || !isRemote) return
     const { view, moved } = this.#repair
     // A watcher can report a repaired key just after the roots have become equal.

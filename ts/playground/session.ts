@@ -1,4 +1,3 @@
-import { getOrMake } from '../common/maps.js'
 import type { TapMessage, TapNode, TapRange } from '../native.js'
 import { FANOUT, type TreeNode, type Walk, type WalkPacket } from './model.js'
 import type { Packet } from './wiretap.js'
@@ -181,7 +180,7 @@ export class Session {
   }
 
   #node(level: number, index: number, step: number): TreeNode {
-    return getOrMake(this.#nodes, `${level} ${index}`, () => {
+    return this.#nodes.getOrInsertComputed(`${level} ${index}`, () => {
       const node: TreeNode = { level, index, step }
       this.view.nodes.push(node)
       return node

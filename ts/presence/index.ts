@@ -9,7 +9,6 @@ import { integer, object, wrong } from '../common/check.js'
 import { Clock } from '../common/clock.js'
 import { ZERO_COPY_CODEC } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
-import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
 import { internalsOf } from '../internals.js'
 import { ClusterPresence } from './presence.js'
@@ -47,7 +46,7 @@ const openTrackers = perProcess(
  */
 export function presence<M = unknown>(cluster: PresenceCluster, options: PresenceOptions = {}): Presence<M> {
   const { graceMs } = checkOptions(options, '')
-  const held = getOrMake(openTrackers, checkedCluster(cluster), () => {
+  const held = openTrackers.getOrInsertComputed(checkedCluster(cluster), () => {
     const { valueBytesMax = VALUE_BYTES_MIN } = internalsOf(cluster)
     if (valueBytesMax < VALUE_BYTES_MIN)
       throw wrong('limits.valueBytesMax', `at least ${VALUE_BYTES_MIN} for presence`, valueBytesMax)

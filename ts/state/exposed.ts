@@ -1,5 +1,4 @@
 // The namespaces and counters that have opted in to the HTTP API and the command line.
-import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
 import type { State } from './state.js'
 
@@ -13,7 +12,7 @@ const exposed = perProcess('exposed', () => new WeakMap<object, Exposed>())
 
 /** @internal Returns what a member exposes. `root` is its `cluster.state`. */
 export const exposedBy = (root: object): Exposed =>
-  getOrMake(exposed, root, () => ({ namespaces: new Map(), counters: new Map() }))
+  exposed.getOrInsertComputed(root, () => ({ namespaces: new Map(), counters: new Map() }))
 
 /**
  * @internal Adds a namespace or counter to the exposed ones, or removes it, according to the option `expose`.

@@ -1,5 +1,4 @@
 import { codeOf } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { setImmediate } from '../../common/timers.js'
 import type { ClaimRequest, Verdict } from './claims.js'
 
@@ -34,7 +33,7 @@ export class ClaimBatcher {
   request(member: string, request: ClaimRequest, timeoutMs: number): Promise<Verdict> {
     const key = `${timeoutMs} ${member}`
     if (this.#batches.size === 0) setImmediate(() => this.flush())
-    const batch = getOrMake(this.#batches, key, () => ({ member, timeoutMs, requests: [] }))
+    const batch = this.#batches.getOrInsertComputed(key, () => ({ member, timeoutMs, requests: [] }))
     return new Promise((settle) => batch.requests.push({ request, settle }))
   }
 

@@ -1,6 +1,5 @@
 // Reads from this member's replica which jobs exist, and who leads each of their keys. It needs no worker here.
 import { attempt } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
 import type { Shape } from '../../common/shapes.js'
 import type { State } from '../../state/state.js'
@@ -111,7 +110,7 @@ function complete(job: string, draft: Draft): JobCensus {
 export function takeCensus(sources: CensusSources): JobCensus[] {
   const { workers, leaders, liveMembers } = sources
   const drafts = new Map<string, Draft>()
-  const draftOf = (job: string): Draft => getOrMake(drafts, job, createDraft)
+  const draftOf = (job: string): Draft => drafts.getOrInsertComputed(job, createDraft)
   for (const [job, { keys }] of readRecords(workers, ANNOUNCEMENT_PREFIX, isAnnouncement))
     draftOf(job).announced.add(keys)
   for (const [job, { member, keys }] of readRecords(workers, LIST_PREFIX, isListRecord)) {

@@ -3,7 +3,6 @@
 import { randomUUID } from 'node:crypto'
 import { attempt } from '../../common/errors.js'
 import { fullLockName } from '../../common/lock-names.js'
-import { getOrMake } from '../../common/maps.js'
 import { perProcess } from '../../common/per-process.js'
 import { isCount, isString, recordOf, type Shape } from '../../common/shapes.js'
 import { hostOf, type State } from '../../state/state.js'
@@ -60,11 +59,11 @@ export class WorkerList {
     this.#stateKey = `${LIST_PREFIX}${space}\0${name}/${randomUUID()}`
     this.#keptKey = host.keptLists.createKey(space, name)
     this.#lockPrefix = lockPrefix(space, name)
-    this.#jobs = getOrMake(lists, host.locks, () => new Map())
+    this.#jobs = lists.getOrInsertComputed(host.locks, () => new Map())
   }
 
   set(keys: ReadonlySet<string>): void {
-    getOrMake(this.#jobs, this.#lockPrefix, () => new Map()).set(this, keys)
+    this.#jobs.getOrInsertComputed(this.#lockPrefix, () => new Map()).set(this, keys)
     this.#hideLocks(true)
     const record: ListRecord = { member: this.#host.member, keys: keys.size }
     // A full state must not stop the worker. Operators then see the job only through its announcements.

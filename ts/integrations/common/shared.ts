@@ -1,6 +1,5 @@
 import { checkedCluster } from '../../any-cluster.js'
 import type { Cluster } from '../../cluster.js'
-import { getOrMake } from '../../common/maps.js'
 import { perProcess } from '../../common/per-process.js'
 
 /**
@@ -13,7 +12,7 @@ export function shared<C extends Pick<Cluster, 'namespace'>, Part>(
 ): (cluster: C, name: string) => Part {
   const all = perProcess(kind, () => new WeakMap<C, Map<string, Part>>())
   return (cluster, name) => {
-    const named = getOrMake(all, checkedCluster(cluster), () => new Map<string, Part>())
-    return getOrMake(named, name, () => make(cluster, name))
+    const named = all.getOrInsertComputed(checkedCluster(cluster), () => new Map<string, Part>())
+    return named.getOrInsertComputed(name, () => make(cluster, name))
   }
 }

@@ -1,7 +1,6 @@
 import type { AnyCluster, ClusterSource } from '../../any-cluster.js'
 import { bound } from '../../common/context.js'
 import { throwLater } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { isAnything } from '../../common/shapes.js'
 import { FirstUse } from '../../first-use.js'
 import { Inbound } from '../../messages/inbound.js'
@@ -48,7 +47,7 @@ export class Subscribers {
       from === this.#selfName ? undefined : handler(payload),
     )
     const local = bound(handler)
-    const handlers = getOrMake(this.#handlers, topic, () => new Set<Handler>()).add(local)
+    const handlers = this.#handlers.getOrInsertComputed(topic, () => new Set<Handler>()).add(local)
     return () => {
       unsubscribe()
       if (handlers.delete(local) && handlers.size === 0) this.#handlers.delete(topic)

@@ -1,5 +1,4 @@
 import type { AnyCluster } from '../../any-cluster.js'
-import { getOrMake } from '../../common/maps.js'
 import { isBuffer } from '../../common/shapes.js'
 import { Inbound } from '../../messages/inbound.js'
 import { shared } from '../common/shared.js'
@@ -41,7 +40,7 @@ export class LocalCopies {
       if (from !== this.self) await this.deliver(topic, message, undefined, from)
       return true
     }
-    const { receivers, stopResponding } = getOrMake(this.#copiesByTopic, topic, () => ({
+    const { receivers, stopResponding } = this.#copiesByTopic.getOrInsertComputed(topic, () => ({
       receivers: new Set<Receive>(),
       stopResponding: this.#inbound.respond(topic, isBuffer, respond),
     }))

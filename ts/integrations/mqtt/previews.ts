@@ -1,6 +1,5 @@
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import { isString, listOf } from '../../common/shapes.js'
@@ -102,7 +101,7 @@ export class RetainedPreviews<P extends Retained> {
     const bySender = new Map<string, Preview<P>[]>()
     const due = performance.now() - CHECK_INTERVAL_MS
     for (const preview of this.#previews.values())
-      if (preview.receivedAt <= due) getOrMake(bySender, preview.from, () => []).push(preview)
+      if (preview.receivedAt <= due) bySender.getOrInsertComputed(preview.from, () => []).push(preview)
     await Promise.all([...bySender].map(([from, previews]) => this.#compareWith(from, previews)))
     this.#checkTimer = undefined
     if (this.#previews.size > 0) this.#scheduleCheck()

@@ -1,5 +1,3 @@
-import { getOrMake } from '../../common/maps.js'
-
 /**
  * Tracks the size of each MQTT client's queue, as seen by this broker. The messages themselves are in the
  * shared state.
@@ -27,7 +25,10 @@ export class QueueSizes {
   }
 
   set(client: string, key: string, bytes: number): void {
-    const queue = getOrMake(this.#queues, client, () => ({ messages: new Map<string, number>(), bytes: 0 }))
+    const queue = this.#queues.getOrInsertComputed(client, () => ({
+      messages: new Map<string, number>(),
+      bytes: 0,
+    }))
     queue.bytes += bytes - (queue.messages.get(key) ?? 0)
     queue.messages.set(key, bytes)
   }

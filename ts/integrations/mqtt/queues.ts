@@ -1,7 +1,6 @@
 import { replicationTimeoutMs } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { isAlone } from '../../common/member.js'
 import { perProcess } from '../../common/per-process.js'
 import { isBoolean, isBuffer, isNumber, isString, optional, recordOf } from '../../common/shapes.js'
@@ -232,7 +231,7 @@ export class OutgoingQueues {
   }
 
   #sentTo(client: string): Map<number, string> {
-    return getOrMake(this.#sentMessages, hash(client), () => new Map())
+    return this.#sentMessages.getOrInsertComputed(hash(client), () => new Map())
   }
 
   /** Adds a message to its client's queue. Returns false if it was dropped. */
@@ -283,7 +282,7 @@ export class OutgoingQueues {
       // new key.
       const { brokerId: _, brokerCounter: __, ...packet } = queued.packet
       this.#dequeue(key)
-      if (getOrMake(matchers, client, () => grantedTopicMatcher(client))(packet.topic))
+      if (matchers.getOrInsertComputed(client, () => grantedTopicMatcher(client))(packet.topic))
         client.publish(packet, () => {})
     }
     clearInterval(this.#redeliveryTimer)

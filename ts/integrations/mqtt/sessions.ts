@@ -1,6 +1,5 @@
 import { spreadToAll } from '../../any-cluster.js'
 import { attempt, HearsayError } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { isNumber, isString, listOf, optional, recordOf } from '../../common/shapes.js'
 import { clearInterval, epochMs, nextTurn, setInterval } from '../../common/timers.js'
 import { type Client, hash, type Subscription } from './packets.js'
@@ -134,7 +133,7 @@ export class Sessions {
    * every write replicates the whole session.
    */
   #storeSubscriptions(id: string, added: Subscription[]): Promise<void> {
-    const pending = getOrMake(this.#pending, id, () => {
+    const pending = this.#pending.getOrInsertComputed(id, () => {
       void nextTurn().then(() => this.#writePending(id))
       return { ...Promise.withResolvers<void>(), lists: [] }
     })

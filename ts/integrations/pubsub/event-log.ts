@@ -4,7 +4,6 @@ import { linkedAbortController } from '../../common/abort.js'
 import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt, HearsayError, stoppedError } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
 import { within } from '../../common/promises.js'
 import type { LimitReached } from '../../common/reached-limits.js'
@@ -302,7 +301,7 @@ export class EventLog {
 
   #getOrCreateTopic(name: string): Topic {
     this.#sweepTimer ??= this.#scheduleSweep()
-    return getOrMake(this.#topics, name, () => ({
+    return this.#topics.getOrInsertComputed(name, () => ({
       name,
       retained: new Map(),
       lastRemoved: undefined,

@@ -16,7 +16,6 @@ import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt, HearsayError } from '../../common/errors.js'
 import type { Fallbacks } from '../../common/fallbacks.js'
-import { getOrMake } from '../../common/maps.js'
 import { classifyFailure, isAbsent, isUnanswered } from '../../common/peer-failure.js'
 import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
@@ -342,7 +341,7 @@ export class Counters {
     const fetchCount = async (): Promise<InheritedCount> => {
       const answers = new Map<string, Promise<FormerCount>>()
       const ask = (owner: string): Promise<FormerCount> =>
-        getOrMake(answers, owner, () => this.#fetchFrom(owner, request))
+        answers.getOrInsertComputed(owner, () => this.#fetchFrom(owner, request))
       for (const owner of this.#owners.recentOwners(key)) void ask(owner)
       for (const owner of this.#owners.candidates(key)) {
         if (owner === this.#selfName || this.#owners.lacksLimiter(owner)) continue
@@ -453,7 +452,7 @@ export class Counters {
       if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
       const owner = needsTransfer.get(by) ? this.#owners.ownerOf(key) : undefined
       if (owner === undefined || owner === this.#selfName) continue
-      getOrMake(byOwner, owner, () => []).push(key)
+      byOwner.getOrInsertComputed(owner, () => []).push(key)
     }
     return byOwner
   }
@@ -507,7 +506,7 @@ export class Counters {
   }
 
   #reportLater(owner: string, key: string): void {
-    const keys = getOrMake(this.#unreported, owner, () => new Set<string>())
+    const keys = this.#unreported.getOrInsertComputed(owner, () => new Set<string>())
     if (keys.size === 0) void this.#reportWhenResponsive(owner, keys)
     if (keys.size < this.keysMax) keys.add(key)
   }

@@ -1,6 +1,5 @@
 import type { AnyCluster } from '../../any-cluster.js'
 import { attempt } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { isLive } from '../../common/member.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import { performance } from '../../common/timers.js'
@@ -162,7 +161,7 @@ export class Owners {
   /** A member's generation, which is its start time. It is cached, because each new key needs several. */
   #startOf(name: string): number {
     const read = (): number => attempt(() => this.#cluster.member(name)?.generation) ?? Number.NaN
-    return getOrMake(this.#generations, name, read)
+    return this.#generations.getOrInsertComputed(name, read)
   }
 
   #mayOwn(name: string): boolean {

@@ -1,6 +1,5 @@
 import type { AnyCluster } from '../../any-cluster.js'
 import { attempt } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { classifyFailure, isAbsent, isUnanswered } from '../../common/peer-failure.js'
 import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
 import { connectionless } from '../../messages/connectionless.js'
@@ -140,7 +139,7 @@ export class Announcer {
   /** Announces adapters to a member, immediately or in the next batch. Resolves when it has answered or is gone. */
   #announce(member: string, adapters: Iterable<HubAdapter>): Promise<void> {
     const isSending = this.#pendingAnnouncements.has(member)
-    const next = getOrMake(this.#pendingAnnouncements, member, () => ({
+    const next = this.#pendingAnnouncements.getOrInsertComputed(member, () => ({
       adapters: new Set<HubAdapter>(),
       answered: Promise.withResolvers<void>(),
     }))

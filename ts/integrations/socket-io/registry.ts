@@ -1,4 +1,3 @@
-import { getOrMake } from '../../common/maps.js'
 import type { HubRecovery } from './recovery/hub.js'
 import type { AddressedResponse, Announcement } from './wire.js'
 
@@ -37,7 +36,7 @@ export class AdapterRegistry {
   }
 
   add(adapter: HubAdapter): void {
-    getOrMake(this.#byNamespace, adapter.announcement[0], () => new Set()).add(adapter)
+    this.#byNamespace.getOrInsertComputed(adapter.announcement[0], () => new Set()).add(adapter)
   }
 
   delete(adapter: HubAdapter): void {

@@ -1,5 +1,4 @@
 import { BoundedMap } from '../../common/bounded.js'
-import { getOrMake } from '../../common/maps.js'
 import { performance } from '../../common/timers.js'
 import type { MemberLiveness } from './liveness.js'
 import type { RecoveryPeer } from './recovery/peers.js'
@@ -79,9 +78,12 @@ export class RemoteServers {
     const known = this.#running.get(uid)
     // A server keeps its uid when `lazyCluster` replaces its member. Messages from the old member can arrive late.
     const isNewMember = known?.from !== from && members.isLive(from)
-    // Peers repair a crashed member's broadcasts, and no later event would remove its server again.
-    if (known === undefined && !isNewMember) return getOrMake(this.#uncounted, uid, create)
     const server = known ?? this.#uncounted.get(uid) ?? create()
+    // Peers repair a crashed member's broadcasts, and no later event would remove its server again.
+    if (known === undefined && !isNewMember) {
+      if (!this.#uncounted.has(uid)) this.#uncounted.set(uid, server)
+      return server
+    }
     if (isNewMember) {
       Object.assign(server, { from, instanceId: members.idOf(from) })
       this.#uncounted.delete(uid)

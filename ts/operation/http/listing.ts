@@ -2,7 +2,6 @@
 import { nativeOf } from '../../addon/natives.js'
 import { readKeys } from '../../addon/packed.js'
 import { HearsayError } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { nextTurn, performance } from '../../common/timers.js'
 import { SPACES } from '../../state/watchers.js'
 import type { OperatedCluster } from '../operated.js'
@@ -98,7 +97,7 @@ export async function countKeys(
   max: number,
   continues: boolean,
 ): Promise<number> {
-  const cached = getOrMake(countCacheByCluster, cluster, () => new Map<string, CachedKeyCount>())
+  const cached = countCacheByCluster.getOrInsertComputed(cluster, () => new Map<string, CachedKeyCount>())
   // The Merkle root alone is not a sufficient fingerprint: a dead member's ephemeral keys disappear before
   // the root changes.
   const state = `${cluster.root()} ${cluster.state.size}`

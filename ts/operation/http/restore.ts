@@ -6,7 +6,6 @@ import { writeIgnoringQuotas } from '../../addon/natives.js'
 import { argument, boolean, checkKey, integer, object, only, string } from '../../common/check.js'
 import { COUNTERS_NAMESPACE_PREFIX, isPeriod, isSum } from '../../common/counter-layout.js'
 import { callAddon } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { epochMs } from '../../common/timers.js'
 import { TTL_MAX_MS } from '../../common/ttl.js'
 import { internalsOf } from '../../internals.js'
@@ -44,8 +43,7 @@ function createPlanner(host: StateHost): (entry: unknown) => PlannedEntry {
     const { namespace, key, base64, expiresAt, sum, period } = argument(entryShape, entry, 'entry')
     checkKey(key)
     const space = namespace === undefined ? '' : `${SPACES}${namespace}\0`
-    const current = getOrMake(
-      views,
+    const current = views.getOrInsertComputed(
       space,
       () => new State({ ...host, space, codec: 'bytes' }) as CurrentValues,
     )

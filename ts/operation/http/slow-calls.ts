@@ -1,5 +1,4 @@
 // The endpoint that lists the slow calls of all members.
-import { getOrMake } from '../../common/maps.js'
 import { exposedBy } from '../../state/exposed.js'
 import { SLOW_CALL_MS, type SlowCall } from '../../state/slow-calls.js'
 import { collectAnswers, type SilentMember } from '../operator/query.js'
@@ -38,7 +37,7 @@ function sumDelays(all: readonly ClusterSlowCall[]): Delay[] {
   const delays = new Map<string, Delay>()
   for (const { waitedFor, calls, roundTripMs } of all.filter(({ reason }) => reason === 'answer')) {
     for (const [at, member] of waitedFor.entries()) {
-      const delay = getOrMake(delays, member, (): Delay => ({ member, calls: 0 }))
+      const delay = delays.getOrInsertComputed(member, (): Delay => ({ member, calls: 0 }))
       delay.calls += calls
       if (at === 0 && roundTripMs !== undefined)
         delay.roundTripMs = Math.max(roundTripMs, delay.roundTripMs ?? 0)

@@ -1,7 +1,6 @@
 // The endpoints that list the busiest topics of the cluster, and follow a topic.
 import { randomUUID } from 'node:crypto'
 import { fromNative, HearsayError } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { sleep } from '../../common/timers.js'
 import { exposedBy } from '../../state/exposed.js'
 import { BATCH_MESSAGES_MAX, FOLLOW_RENEWAL_MS, type FollowedBatch, followingOf } from '../operator/follow.js'
@@ -65,7 +64,7 @@ function sumByTopic(answers: ReadonlyMap<string, TopicCounts>): TopicTraffic[] {
   const sums = new Map<string, TopicTraffic>()
   for (const { member, counted, durationMs } of all) {
     const { namespace, topic } = counted
-    const sum = getOrMake(sums, fullTopicName(counted), (): TopicTraffic => {
+    const sum = sums.getOrInsertComputed(fullTopicName(counted), (): TopicTraffic => {
       return {
         namespace,
         topic,

@@ -2,7 +2,6 @@ import { attachedCaches } from '../../common/attached.js'
 import { droppedBy } from '../../common/dropped.js'
 import { attempt } from '../../common/errors.js'
 import { malformedIn } from '../../common/malformed.js'
-import { getOrMake } from '../../common/maps.js'
 import type { Telemetry } from '../../common/telemetry.js'
 import { blockedMs } from '../../health/blocked.js'
 import type { Health } from '../../health/health.js'
@@ -22,7 +21,7 @@ function namespaceSizes(addon: NativeCluster): Metrics['namespaces'] {
     .sort((a, b) => b.bytes - a.bytes)
     .entries()) {
     const name = namespace === undefined ? '' : rank < NAMESPACE_SERIES_MAX ? namespace : OTHER_NAMESPACES
-    const sum = getOrMake(sizes, name, () => ({ keys: 0, tombstones: 0, bytes: 0 }))
+    const sum = sizes.getOrInsertComputed(name, () => ({ keys: 0, tombstones: 0, bytes: 0 }))
     sum.keys += keys
     sum.tombstones += tombstones
     sum.bytes += bytes

@@ -2,7 +2,6 @@
 // follower in batches. The follower subscribes to nothing, so it never causes backpressure.
 import { decode, isJsonCodec } from '../../common/codec.js'
 import { attempt } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { perProcess } from '../../common/per-process.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
 import type { MessageKind } from '../../messages/taps.js'
@@ -77,7 +76,7 @@ const followingByCluster = perProcess('following', () => new WeakMap<object, Fol
 
 /** Returns the followers that a member serves, and when the requests of other followers expire. */
 export const followingOf = (cluster: object): Following =>
-  getOrMake(followingByCluster, cluster, () => ({ expiries: new Map(), followers: new Map() }))
+  followingByCluster.getOrInsertComputed(cluster, () => ({ expiries: new Map(), followers: new Map() }))
 
 function describePayload({ topic: { codec }, bytes, payload }: Copy): Partial<FollowedMessage> {
   const base64 = (): { base64: string } => ({ base64: payload.toString('base64') })

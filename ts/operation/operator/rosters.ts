@@ -1,6 +1,5 @@
 // Describes the rosters in this member's replica, for the live page, the command line and the metrics.
 import { attempt } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { compareNaturally } from '../../common/natural-order.js'
 import { HashRing } from '../../coordination/ring/index.js'
 import { removalCommand } from '../../coordination/roster/command.js'
@@ -26,9 +25,9 @@ function sharesIn(entries: readonly RosterEntry[]): Map<string, number> {
 }
 
 function sharesOf(cluster: object, roster: string, { version, current, next }: RosterRecord): Shares {
-  const known = getOrMake(knownShares, cluster, () => new Map<string, Shares>())
+  const known = knownShares.getOrInsertComputed(cluster, () => new Map<string, Shares>())
   if (known.get(roster)?.version !== version) known.delete(roster)
-  return getOrMake(known, roster, () => ({
+  return known.getOrInsertComputed(roster, () => ({
     version,
     current: sharesIn(current),
     next: next && sharesIn(next),

@@ -1,6 +1,5 @@
 // One member's part in finding the busiest topics: it counts what it sends, and reports what it listens to.
 import { attempt, HearsayError } from '../../common/errors.js'
-import { getOrMake } from '../../common/maps.js'
 import { perProcess } from '../../common/per-process.js'
 import { clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
 import { internalsOf, routerOf } from '../../internals.js'
@@ -100,7 +99,7 @@ export async function countSentMessages(
   caller: string,
   { id, durationMs, exposed }: MeasureRequest,
 ): Promise<TopicCounts> {
-  const running = getOrMake(measurements, cluster, () => new Map<string, AbortController>())
+  const running = measurements.getOrInsertComputed(cluster, () => new Map<string, AbortController>())
   running.get(id)?.abort()
   if (durationMs === 0) return { topics: [], messages: 0, bytes: 0, durationMs: 1 }
   const visible = new Set(exposed)
@@ -112,7 +111,7 @@ export async function countSentMessages(
       counts = new Map(kept.map((one) => [fullTopicName(one), one]))
     }
     const make = (): TopicCount => ({ ...name, kinds: [], messages: 0, bytes: 0 })
-    const one = getOrMake(counts, fullTopicName(name), make)
+    const one = counts.getOrInsertComputed(fullTopicName(name), make)
     if (!one.kinds.includes(kind)) one.kinds.push(kind)
     one.messages++
     one.bytes += bytes

@@ -1,5 +1,4 @@
 // Decides when docs/reference/guarantees.md allows that data or the group of voters is lost. Only that cancels a check.
-import { getOrMake } from '../../../../ts/common/maps.js'
 import { recoveryMs, replicatedMs } from '../features.js'
 import { type Call, instant, NEVER, overlap, type Run, type Span, successesOf } from '../history.js'
 import { isAmong, LIMITS, RESTARTS } from '../plan.js'
@@ -133,7 +132,7 @@ export class Losses {
     // At the quiet end, the state has converged.
     if (read.quiet && this.survives(write)) return true
     const reader = this.#timeline.runOf(read)
-    const dueAt = getOrMake(this.#dueAt, `${write.id} ${reader.id}`, () => {
+    const dueAt = this.#dueAt.getOrInsertComputed(`${write.id} ${reader.id}`, () => {
       const at = this.#replicatedAt(write)
       if (at === NEVER) return NEVER
       // A member that starts in a healthy cluster has the state when it is ready.

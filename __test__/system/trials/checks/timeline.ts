@@ -1,7 +1,6 @@
 // Looks up what happened in a run: faults, exits, CPU starvation and member lists.
 //
 // `members` has the IDs of a process's live members as `items`, after each change.
-import { getOrMake } from '../../../../ts/common/maps.js'
 import { runningMs } from '../delays.js'
 import {
   type Call,
@@ -126,7 +125,7 @@ export class Timeline {
 
   /** When `reader` did not list `other` as live. */
   unlisted(reader: Run, other: Run): Span[] {
-    return getOrMake(this.#unlisted, `${reader.id} ${other.id}`, () => {
+    return this.#unlisted.getOrInsertComputed(`${reader.id} ${other.id}`, () => {
       const spans: Span[] = []
       for (const { items = [], start } of this.#lists.get(reader.id) ?? []) {
         const open = spans.at(-1)?.end === NEVER ? spans.at(-1) : undefined

@@ -1,6 +1,5 @@
 import { BoundedMap } from '../../../common/bounded.js'
 import { attempt } from '../../../common/errors.js'
-import { getOrMake } from '../../../common/maps.js'
 import { classifyFailure } from '../../../common/peer-failure.js'
 import type { LimitReached } from '../../../common/reached-limits.js'
 import type { RoundTrips } from '../../../common/round-trips.js'
@@ -133,7 +132,7 @@ export class RecoveryHub {
           }
         },
       })
-    return getOrMake(this.#pollers, `${topic} ${timeoutMs}`, create)
+    return this.#pollers.getOrInsertComputed(`${topic} ${timeoutMs}`, create)
   }
 
   async #querySessions(

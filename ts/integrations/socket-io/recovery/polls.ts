@@ -1,4 +1,3 @@
-import { getOrMake } from '../../../common/maps.js'
 import { clearInterval, setInterval } from '../../../common/timers.js'
 import { Batcher } from './batcher.js'
 import type { SessionQuery } from './wire.js'
@@ -65,7 +64,7 @@ export class Poller {
       waitedMs += CHECK_INTERVAL_MS
       const silences = new Map<string, Silence>()
       const silenceOf = (member: string): Silence =>
-        getOrMake(silences, member, () => this.#host.silenceOf(member, waitedMs))
+        silences.getOrInsertComputed(member, () => this.#host.silenceOf(member, waitedMs))
       for (const poll of polls) {
         const silent = poll.members().filter((member) => poll.silent.has(member))
         const needed = silent.filter((member) => !poll.maySkip(member, silenceOf(member)))
@@ -81,7 +80,8 @@ export class Poller {
     }
     for (const poll of polls) {
       poll.silent = new Set(poll.members())
-      for (const member of poll.silent) getOrMake(awaited, member, () => []).push([poll.namespace, poll.id])
+      for (const member of poll.silent)
+        awaited.getOrInsertComputed(member, () => []).push([poll.namespace, poll.id])
       if (poll.silent.size === 0) finish(poll, 'answered')
     }
     for (const [member, query] of awaited) {
