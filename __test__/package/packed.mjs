@@ -8,7 +8,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { isMain, must, ROOT, run, temporary, tools } from '../../scripts/build/tools.mjs'
+import { must, ROOT, run, temporary, tools } from '../../scripts/build/tools.mjs'
 import { pack, stage } from '../../scripts/release/stage.mjs'
 import { serve } from './registry.mjs'
 
@@ -93,7 +93,7 @@ export async function runExamples(app, node = [process.execPath], examples = exa
   return found
 }
 
-if (isMain(import.meta.url)) {
+if (import.meta.main) {
   const text = { type: 'string' }
   const { values } = parseArgs({ options: { into: text, binaries: text, node: { ...text, multiple: true } } })
   const got = await install(values.into ?? temporary('packed'), { binaries: values.binaries })

@@ -1,7 +1,7 @@
 // Builds the site into `dist` beside this file. The pages are written for GitHub, so VitePress gets adapted copies.
 import { cpSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { fingerprint, isFresh, isMain, markFresh, must, ROOT, tools } from '../../scripts/build/tools.mjs'
+import { fingerprint, isFresh, markFresh, must, ROOT, tools } from '../../scripts/build/tools.mjs'
 import { plainTexts } from './llms.mjs'
 import { BASE, contents, mapLinks, PAGES, placeOf, read, resolve } from './pages.mjs'
 import { reference } from './reference.mjs'
@@ -57,4 +57,4 @@ export async function serveSite() {
   return (await preview(options)).resolvedUrls.local[0]
 }
 
-if (isMain(import.meta.url)) await buildSite()
+if (import.meta.main) await buildSite()

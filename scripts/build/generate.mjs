@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { flat, linked, optionChecks, optionTables, optionTypes } from './generate-options.mjs'
-import { isMain, ROOT } from './tools.mjs'
+import { ROOT } from './tools.mjs'
 
 const read = (path) => readFileSync(join(ROOT, path), 'utf8')
 const camel = (name) => name.replace(/_(\w)/g, (_, letter) => letter.toUpperCase())
@@ -210,7 +210,7 @@ export function generate({ check = false } = {}) {
   })
 }
 
-if (isMain(import.meta.url)) {
+if (import.meta.main) {
   const check = process.argv[2] === '--check'
   for (const [target] of generate({ check })) {
     console.error(

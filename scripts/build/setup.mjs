@@ -8,7 +8,7 @@ import { copyFileSync, existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { buildDevAddon } from './dev-addon.mjs'
 import { withHeartbeat } from './heartbeat.mjs'
-import { fingerprint, isFresh, isMain, markFresh, ROOT, run, temporary, tools } from './tools.mjs'
+import { fingerprint, isFresh, markFresh, ROOT, run, temporary, tools } from './tools.mjs'
 
 const say = (text) => process.stderr.write(`hearsay: ${text}\n`)
 
@@ -196,7 +196,7 @@ function isOnlyInstalling() {
 }
 
 const given = (name) => process.argv.includes(name)
-if (isMain(import.meta.url) && !(given('--prepare') && isOnlyInstalling())) {
+if (import.meta.main && !(given('--prepare') && isOnlyInstalling())) {
   try {
     // npm has installed the packages before it prepares a git URL. `npm pack` in a new clone has not.
     const installs = !given('--prepare') || !existsSync(join(ROOT, 'node_modules/.package-lock.json'))

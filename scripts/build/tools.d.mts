@@ -19,7 +19,6 @@ export function run(
   options?: RunOptions,
 ): Promise<{ code: number; output: string; stdout: string }>
 export function must(line: string[], options?: RunOptions): Promise<string>
-export function isMain(url: string): boolean
 export function which(name: string, ...folders: string[]): string | undefined
 export function machine(): { text: string }
 export function temporary(name: string): string

@@ -7,30 +7,15 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
-  realpathSync,
   rmSync,
   statSync,
   writeFileSync,
 } from 'node:fs'
 import { constants, cpus, loadavg, setPriority, tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
-import { fileURLToPath } from 'node:url'
 
 /** The folder of the repository. */
-export const ROOT = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
-
-/**
- * Whether this module is the script that was started. Node.js resolves symbolic links in the module's path, but not in `process.argv`.
- *
- * @param {string} url the module's `import.meta.url`
- */
-export function isMain(url) {
-  const [, started] = process.argv
-  // Node.js also takes a script's name without its extension, and any text after `--eval`.
-  return (
-    started !== undefined && existsSync(started) && realpathSync(started) === realpathSync(fileURLToPath(url))
-  )
-}
+export const ROOT = dirname(dirname(import.meta.dirname))
 
 const STAMPS = join(ROOT, 'node_modules', '.cache', 'hearsay')
 

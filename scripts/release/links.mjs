@@ -9,7 +9,7 @@
 import { accessSync, constants, readFileSync, writeFileSync } from 'node:fs'
 import { join, posix, resolve } from 'node:path'
 import { filesIn, manifest, REPOSITORY, replaceLinks, urlOf } from '../../docs/.vitepress/pages.mjs'
-import { isMain, ROOT } from '../build/tools.mjs'
+import { ROOT } from '../build/tools.mjs'
 import { setPrepareScript } from './prepare-script.mjs'
 
 /** @type {string[]} */
@@ -75,7 +75,7 @@ const isTemporaryClone = () => /[\\/]_cacache[\\/]tmp[\\/]/.test(ROOT)
 /** npm also runs `prepack` before `npm run pack`, which must leave the clone's pages alone. */
 const precedesOwnPack = () => process.argv[2] === 'prepack' && /^run/.test(process.env.npm_command ?? '')
 
-if (isMain(import.meta.url) && !precedesOwnPack()) {
+if (import.meta.main && !precedesOwnPack()) {
   const [, , script] = process.argv
   if (script === 'prepack') checkDestination()
   if (script === 'postpack') convertLinks(ROOT, forRepository)

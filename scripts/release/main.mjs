@@ -10,7 +10,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { isMain, ROOT, run, temporary, tools } from '../build/tools.mjs'
+import { ROOT, run, temporary, tools } from '../build/tools.mjs'
 import { faultsOf, inspect } from './binaries/inspect.mjs'
 import { packageOf, TARGETS } from './binaries/targets.mjs'
 import { differing, write } from './install-texts.mjs'
@@ -130,7 +130,7 @@ async function main() {
   ]
 }
 
-if (isMain(import.meta.url)) {
+if (import.meta.main) {
   const wrong = await main()
   for (const fault of wrong) console.error(fault)
   if (wrong.length === 0) console.log('ok')

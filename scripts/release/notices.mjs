@@ -6,7 +6,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { BUNDLED, bundledPackages } from '../build/bundled.mjs'
-import { isMain, must, ROOT, tools } from '../build/tools.mjs'
+import { must, ROOT, tools } from '../build/tools.mjs'
 import { TARGETS } from './binaries/targets.mjs'
 
 /** The packages of these crates lack a licence file. The repository that they come from has one for all, as has its npm package. */
@@ -147,7 +147,7 @@ export async function sbom() {
   }
 }
 
-if (isMain(import.meta.url)) {
+if (import.meta.main) {
   const { values } = parseArgs({ options: { sbom: { type: 'string' } } })
   if (values.sbom === undefined) writeFileSync(join(ROOT, 'LICENSE-THIRD-PARTY'), await notices())
   else writeFileSync(resolve(values.sbom), `${JSON.stringify(await sbom(), null, 2)}\n`)

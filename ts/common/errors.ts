@@ -1,4 +1,3 @@
-import { types } from 'node:util'
 import { brandAcrossCopies } from './per-process.js'
 import { reasonOf, withReason } from './reasons.js'
 import { queueMicrotask } from './timers.js'
@@ -143,10 +142,10 @@ brandAcrossCopies(AbortError, 'AbortError')
 
 /**
  * Whether a value is an `Error`, even one from another `vm` context. Some test runners give each file its own
- * context, in which the addon's errors fail `instanceof Error`.
+ * context, in which the addon's errors fail `instanceof Error`. A proxy of an error passes only that test.
  */
 export function isError(value: unknown): value is Error {
-  return types.isNativeError(value) || value instanceof Error
+  return Error.isError(value) || value instanceof Error
 }
 
 /** The message of a thrown error; any other thrown value as text. Never throws. */

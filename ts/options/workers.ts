@@ -1,12 +1,8 @@
 // Recognises the processes that PM2 or `node:cluster` has started.
-import type cluster from 'node:cluster'
-// Import the whole module, because webpack replaces a `createRequire` that is imported by name.
-import Module from 'node:module'
 
 /** Whether this is a worker of `node:cluster`. Loads it lazily, because it costs memory. */
 const isClusterWorker = (): boolean =>
-  process.send !== undefined &&
-  (Module.createRequire(process.execPath)('node:cluster') as typeof cluster).isWorker
+  process.send !== undefined && process.getBuiltinModule('node:cluster').isWorker
 
 /** Whether PM2 or `node:cluster` has started this process. */
 export const isManagedWorker = (): boolean => process.env.NODE_APP_INSTANCE !== undefined || isClusterWorker()

@@ -4,7 +4,6 @@
 //   node scripts/release/binaries/inspect.mjs FILE...      each named hearsay.<suffix>.node; exit code 1 if one is not what its name says
 import { readFileSync } from 'node:fs'
 import { basename } from 'node:path'
-import { isMain } from '../../build/tools.mjs'
 import { BINARY_BYTES_MAX, TARGETS } from './targets.mjs'
 
 /** Reads a text that ends with a zero byte. */
@@ -134,7 +133,7 @@ export function describe(bytes) {
   return `${(size / 1e6).toFixed(2)} MB ${format} ${arch}${oldestSystem} needs ${needed.join(' ') || 'nothing'}`
 }
 
-if (isMain(import.meta.url)) {
+if (import.meta.main) {
   const files = process.argv.slice(2)
   if (files.length === 0) process.exitCode = 1
   for (const file of files) {

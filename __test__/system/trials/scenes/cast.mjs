@@ -3,13 +3,11 @@
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { fileURLToPath } from 'node:url'
-import { isMain } from '../../../../scripts/build/tools.mjs'
 import { answer } from '../../../support/calls.mjs'
 import { MemberProcess } from '../../../support/member-process.mjs'
 
-/** If the script at `url` is the program, it answers the calls that `calls` returns. That gets a function that starts a member. */
-export async function act(url, calls) {
-  if (!isMain(url)) return
+/** Answers the calls that `calls` returns. That gets a function that starts a member. */
+export async function act(calls) {
   const { Cluster } = await import('../../../../dist/index.js')
   // Trials that run at the same time may get each other's former ports.
   const start = (options) =>

@@ -181,4 +181,4 @@ export const idle = (draw, figures) =>
     ]
   })
 
-await act(import.meta.url, calls)
+if (import.meta.main) await act(calls)

@@ -173,4 +173,4 @@ export const deliverLate = (figures) =>
     }
   })
 
-await act(import.meta.url, calls)
+if (import.meta.main) await act(calls)
