@@ -2,7 +2,6 @@
 // timers, which would stall a member until the others declare it dead. All code except the command line must
 // import its timers from this file.
 
-import type { performance as nodePerformance } from 'node:perf_hooks'
 import { scheduler } from 'node:timers/promises'
 import { outsideTrace } from './untraced.js'
 
@@ -39,13 +38,9 @@ export const ARE_TIMERS_MOCKED: boolean = [globalThis.setTimeout, globalThis.set
   ({ name }) => name.startsWith('bound #'),
 )
 
-/**
- * The parts of the global `performance` that the library uses. Runtimes other than Node.js may lack
- * `eventLoopUtilization`.
- */
+/** The part of the global `performance` that the library uses. */
 interface Clock {
   now(): number
-  eventLoopUtilization?: typeof nodePerformance.eventLoopUtilization
 }
 
 // Declare the type explicitly. In a program that also loads the DOM types, TypeScript would infer the
@@ -56,7 +51,6 @@ const clock: Clock & { timeOrigin: number } = real(globalThis, 'performance')
 export const performance: Clock = {
   // When Sinon fakes the global, it also shadows this method on the real object.
   now: (clock === globalThis.performance ? clock : Object.getPrototypeOf(clock)).now.bind(clock),
-  ...(clock.eventLoopUtilization && { eventLoopUtilization: clock.eventLoopUtilization.bind(clock) }),
 }
 
 /** Maximum delay of a Node.js timer. Longer delays fire after 1 ms. */

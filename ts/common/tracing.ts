@@ -73,17 +73,6 @@ const handlerChannels = /* @__PURE__ */ tracingChannel<TraceEvent, unknown>('hea
 type Channels = TracingChannel<TraceEvent, unknown>
 
 /**
- * Whether any of the five tracing channels has a subscriber. Runtimes other than Node.js lack
- * `TracingChannel.hasSubscribers`.
- */
-const hasSubscribers = ({ start, end, asyncStart, asyncEnd, error }: Channels): boolean =>
-  start.hasSubscribers ||
-  end.hasSubscribers ||
-  asyncStart.hasSubscribers ||
-  asyncEnd.hasSubscribers ||
-  error.hasSubscribers
-
-/**
  * @internal Connects a cluster's calls and handlers to its tracer and to the tracing channels (`O4`, `O5`).
  */
 export class Tracing {
@@ -103,7 +92,7 @@ export class Tracing {
    * {@link call}.
    */
   get tracesCalls(): boolean {
-    return this.tracer !== undefined || hasSubscribers(callChannels)
+    return this.tracer !== undefined || callChannels.hasSubscribers
   }
 
   /**
@@ -111,7 +100,7 @@ export class Tracing {
    * {@link handle}.
    */
   get tracesHandlers(): boolean {
-    return this.tracer !== undefined || hasSubscribers(handlerChannels)
+    return this.tracer !== undefined || handlerChannels.hasSubscribers
   }
 
   /**
@@ -121,7 +110,7 @@ export class Tracing {
   call<T>(operation: Operation, act: (context: string | undefined) => T): T {
     if (isInternal(operation.namespace)) return act(undefined)
     const scope = this.tracer?.call(operation)
-    if (!hasSubscribers(callChannels)) {
+    if (!callChannels.hasSubscribers) {
       if (scope === undefined) return act(undefined)
       const context = this.#encodeCached(scope.carrier)
       return scope.end === undefined ? act(context) : runInScope(scope, () => act(context))
@@ -147,7 +136,7 @@ export class Tracing {
   handle<T>(operation: Operation, context: string | undefined, act: () => T): T {
     if (isInternal(operation.namespace)) return act()
     let run = act
-    if (hasSubscribers(handlerChannels)) {
+    if (handlerChannels.hasSubscribers) {
       const event: TraceEvent = { ...operation, carrier: decodeCarrier(context ?? '') }
       run = () => runAndPublish(handlerChannels, event, act)
     }

@@ -1,4 +1,4 @@
-import { type ELDHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
+import { type ELDHistogram, eventLoopUtilization, monitorEventLoopDelay } from 'node:perf_hooks'
 import { clearTimeout, performance, setImmediate, setTimeout } from '../common/timers.js'
 
 // Measures how long this thread's event loop is blocked, from how late a timer fires. A busy loop is measured
@@ -7,122 +7,146 @@ import { clearTimeout, performance, setImmediate, setTimeout } from '../common/t
 
 /** The event loop counts as blocked if a timer fires more than this late. */
 const BLOCKED_THRESHOLD_MS = 100
-/** Time between two calls of `measureBlockedTime` while the loop is busy. */
+/** Time between two measurements while the loop is busy. */
 const BUSY_INTERVAL_MS = 250
 /** Period of the native timer of `monitorEventLoopDelay`, which detects blocking while the loop is idle. */
 const IDLE_RESOLUTION_MS = 1_000
-/** Time between two calls of `measureBlockedTime` while the loop is idle. */
+/** Time between two measurements while the loop is idle. */
 const IDLE_INTERVAL_MS = 10_000
 /** The loop counts as idle if its utilization is below this fraction. */
 const IDLE_UTILIZATION_MAX = 0.1
 
+/** What the event loop did between two measurements, in milliseconds. */
+interface Period {
+  readonly passedMs: number
+  readonly activeMs: number
+  /** The longest time between two ticks of the native timer; 0 if that is too short for a block. */
+  readonly longestTickMs: number
+}
+
+/** For how long the loop was blocked in a period that began while it was busy. */
+function blockedWhileBusy({ passedMs }: Period): number {
+  return lateness(passedMs, BUSY_INTERVAL_MS)
+}
+
+/** For how long the loop was blocked in a period that began while it was idle. */
+function blockedWhileIdle({ passedMs, activeMs, longestTickMs }: Period): number {
+  return Math.min(activeMs, Math.max(longestTickMs, lateness(passedMs, IDLE_INTERVAL_MS)))
+}
+
+/** How late a timer was; 0 if that is too little for a block. */
+function lateness(passedMs: number, intervalMs: number): number {
+  const overdueMs = passedMs - intervalMs
+  return overdueMs > BLOCKED_THRESHOLD_MS ? overdueMs : 0
+}
+
+/** Adds up the time for which this thread's event loop is blocked, between `start` and `stop`. */
+class LoopMonitor {
+  /** The times between two ticks of the native timer, in nanoseconds. */
+  readonly #ticks: ELDHistogram = monitorEventLoopDelay({ resolution: IDLE_RESOLUTION_MS })
+  /** The timer of the next measurement; undefined while the monitor is stopped. */
+  #timer: NodeJS.Timeout | undefined
+  #isIdle = false
+  /** The time of the last measurement, and the loop's total active time at that point. */
+  #last = { at: 0, activeMs: 0 }
+  #totalMs = 0
+
+  start(): void {
+    this.#ticks.enable()
+    this.#isIdle = false
+    this.#last.at = performance.now()
+    this.#measure()
+  }
+
+  stop(): void {
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+    this.#ticks.disable()
+  }
+
+  blockedMs(): number {
+    // While the loop is idle, measurements are rare, so take one now if the native timer has recorded a delay.
+    // Measuring before the timer has recorded it would lose that delay.
+    const isDue = this.#isIdle && this.#longestTickMs() > 0
+    if (isDue && this.#timer !== undefined) this.#measure()
+    return Math.round(this.#totalMs)
+  }
+
+  /** The longest block that may have happened since the last measurement. */
+  unmeasuredMs(): number {
+    const ms = this.#isIdle
+      ? eventLoopUtilization().active - this.#last.activeMs
+      : performance.now() - this.#last.at - BUSY_INTERVAL_MS
+    return Math.max(0, Math.round(ms))
+  }
+
+  #measure(): void {
+    const period = this.#endPeriod()
+    this.#totalMs += this.#isIdle ? blockedWhileIdle(period) : blockedWhileBusy(period)
+    this.#isIdle = this.#isIdleAfter(period)
+    this.#schedule()
+  }
+
+  #endPeriod(): Period {
+    const before = this.#last
+    this.#last = { at: performance.now(), activeMs: eventLoopUtilization().active }
+    const longestTickMs = this.#longestTickMs()
+    if (longestTickMs > 0) this.#ticks.reset()
+    return {
+      passedMs: this.#last.at - before.at,
+      activeMs: this.#last.activeMs - before.activeMs,
+      longestTickMs,
+    }
+  }
+
+  #isIdleAfter({ passedMs, activeMs }: Period): boolean {
+    // The histogram misses the first tick after a start or reset, so rely on it only once it has a sample.
+    if (this.#ticks.count === 0) return false
+    // Bun and Deno report no active time.
+    if (this.#last.activeMs === 0) return false
+    if (passedMs < BUSY_INTERVAL_MS) return this.#isIdle
+    return activeMs < passedMs * IDLE_UTILIZATION_MAX
+  }
+
+  #schedule(): void {
+    clearTimeout(this.#timer)
+    // After a block, JavaScript timers can run before the native timer has recorded it.
+    const measureAfterTimers = (): void => void setImmediate(() => this.#timer === timer && this.#measure())
+    const timer = this.#isIdle
+      ? setTimeout(measureAfterTimers, IDLE_INTERVAL_MS)
+      : setTimeout(() => this.#measure(), BUSY_INTERVAL_MS)
+    this.#timer = timer.unref()
+  }
+
+  #longestTickMs(): number {
+    const longestMs = this.#ticks.max / 1e6
+    return lateness(longestMs, IDLE_RESOLUTION_MS) > 0 ? longestMs : 0
+  }
+}
+
+let monitor: LoopMonitor | undefined
 /** Number of clusters in this thread that monitor the event loop. */
 let watchers = 0
-let timer: NodeJS.Timeout | undefined
-/** Histogram of the times between two ticks of the native timer, in nanoseconds. */
-let intervals: ELDHistogram | undefined
-let isIdle = false
-/** When `measureBlockedTime` last ran, and the loop's total active time at that point. */
-let measuredAt = 0
-let activeMsAtLastMeasurement = 0
-/** Total time that the loop was blocked, in milliseconds. */
-let blocked = 0
-
-/**
- * Returns the longest time between two ticks of the native timer since the histogram was reset. Returns 0 if
- * that time is too short to indicate a blocked event loop.
- */
-function longestIntervalMs(): number {
-  const longest = (intervals?.max ?? 0) / 1e6
-  return longest > IDLE_RESOLUTION_MS + BLOCKED_THRESHOLD_MS ? longest : 0
-}
-
-/**
- * Adds the time that the event loop was blocked since the last call to the total, and schedules the next
- * call.
- */
-function measureBlockedTime(): void {
-  const now = performance.now()
-  const passed = now - measuredAt
-  // On runtimes without `eventLoopUtilization`, the loop always counts as busy.
-  const active = performance.eventLoopUtilization?.().active ?? 0
-  const worked = active - activeMsAtLastMeasurement
-  const longest = longestIntervalMs()
-  const overdue = passed - (isIdle ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS)
-  const late = overdue > BLOCKED_THRESHOLD_MS ? overdue : 0
-  blocked += isIdle ? Math.min(worked, Math.max(longest, late)) : late
-  if (longest > 0) {
-    intervals?.reset()
-    isIdle = false
-  }
-  // Rely on the native timer (`isIdle`) only once its histogram has a sample, because the histogram misses
-  // the first interval after a start or reset.
-  if (passed >= BUSY_INTERVAL_MS)
-    isIdle = (intervals?.count ?? 0) > 0 && active > 0 && worked < passed * IDLE_UTILIZATION_MAX
-  measuredAt = now
-  activeMsAtLastMeasurement = active
-  clearTimeout(timer)
-  timer = (
-    isIdle
-      ? setTimeout(measureAfterTimers, IDLE_INTERVAL_MS)
-      : setTimeout(measureBlockedTime, BUSY_INTERVAL_MS)
-  ).unref()
-}
-
-/** After a block, JavaScript timers can run before the native timer has recorded it. */
-function measureAfterTimers(): void {
-  const due = timer
-  setImmediate(() => {
-    if (watchers > 0 && timer === due) measureBlockedTime()
-  })
-}
 
 /**
  * Monitors this thread's event loop until the returned function is called. Does not keep the process alive.
  */
 export function watchLoop(): () => void {
-  if (watchers++ === 0) startMonitoring()
+  monitor ??= new LoopMonitor()
+  if (watchers++ === 0) monitor.start()
   let released = false
   return () => {
     if (released) return
     released = true
-    if (--watchers === 0) stopMonitoring()
+    if (--watchers === 0) monitor?.stop()
   }
-}
-
-function startMonitoring(): void {
-  try {
-    intervals ??= monitorEventLoopDelay({ resolution: IDLE_RESOLUTION_MS })
-    intervals.enable()
-  } catch {
-    // Some runtimes lack `monitorEventLoopDelay`.
-  }
-  isIdle = false
-  measuredAt = performance.now()
-  measureBlockedTime()
-}
-
-function stopMonitoring(): void {
-  clearTimeout(timer)
-  intervals?.disable()
 }
 
 /** Total milliseconds that this thread's event loop was blocked while it was monitored. */
-export function blockedMs(): number {
-  // While the loop is idle, measurements are rare, so take one now if the native timer has recorded a delay.
-  // Measuring before the timer has recorded it would lose that delay.
-  if (watchers > 0 && isIdle && longestIntervalMs() > 0) measureBlockedTime()
-  return Math.round(blocked)
-}
+export const blockedMs = (): number => monitor?.blockedMs() ?? 0
 
 /**
  * An upper bound of {@link blockedMs} that includes a block which no timer has measured yet. Use it as a
  * baseline, so that such a block is not attributed to the time after this call.
  */
-export function blockedBaselineMs(): number {
-  const measured = blockedMs()
-  const unmeasured = isIdle
-    ? (performance.eventLoopUtilization?.().active ?? 0) - activeMsAtLastMeasurement
-    : performance.now() - measuredAt - BUSY_INTERVAL_MS
-  return measured + Math.max(0, Math.round(unmeasured))
-}
+export const blockedBaselineMs = (): number => blockedMs() + (monitor?.unmeasuredMs() ?? 0)
