@@ -3,7 +3,7 @@ const callbacksBySignal = new WeakMap<AbortSignal, { callbacks: Set<() => void>;
 
 /**
  * Calls `callback` once when the signal is aborted, unless {@link offAbort} removes it first. All callbacks
- * of a signal share one listener, because Node.js warns of a leak above ten.
+ * of a signal share one listener, because `addEventListener` searches all earlier ones: 30,000 take 3 s.
  */
 export function onAbort(signal: AbortSignal | undefined, callback: () => void): void {
   if (signal === undefined) return
@@ -31,7 +31,7 @@ export function offAbort(signal: AbortSignal | undefined, callback: () => void):
 
 /**
  * Returns a controller that is also aborted when `signal` is, until `unlink` is called. It avoids
- * `AbortSignal.any`, which leaks memory on each call for as long as `signal` is reachable.
+ * `AbortSignal.any`, whose signals are not collected while they have a listener.
  */
 export function linkedAbortController(signal: AbortSignal | undefined): {
   controller: AbortController
