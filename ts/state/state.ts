@@ -1,6 +1,7 @@
 import { types } from 'node:util'
 import { readEntries, readKeys } from '../addon/packed.js'
 import type { RawChange } from '../addon/reader.js'
+import { isBacklogged, writtenVersion } from '../addon/written.js'
 import {
   argument,
   boolean,
@@ -192,7 +193,7 @@ export class State<S extends SchemaShape = NoSchema> {
         ? native.setText(full, encoded, ttlMs, ephemeral)
         : native.setBytes(full, encoded, ttlMs, ephemeral)
     })
-    return { version: written.slice(0, 32), backlogged: written.length > 32 }
+    return { version: writtenVersion(written), backlogged: isBacklogged(written) }
   }
 
   /**
@@ -509,7 +510,7 @@ export class State<S extends SchemaShape = NoSchema> {
     const written =
       this.#callWithKey(full, (native) => native.forceDelete(full, fence?.request)) ??
       throwFenceLost(key, fence as CheckedFence)
-    await this.#spreadOwnWrite(key, { version: written.slice(0, 32), ...wait }, fence)
+    await this.#spreadOwnWrite(key, { version: writtenVersion(written), ...wait }, fence)
   }
 
   /** Waits for the replication of a write that was just applied, so each error has `mayHaveRun`. */

@@ -1,4 +1,5 @@
 // Writes of many keys in one request, for imports and restores.
+import { isBacklogged } from '../../addon/written.js'
 import { argument, integer, object, text } from '../../common/check.js'
 import { encode } from '../../common/codec.js'
 import { callAddon, codeOf, HearsayError, messageOf } from '../../common/errors.js'
@@ -81,12 +82,12 @@ export async function importKeys(call: RouteCall): Promise<object> {
   if (dryRun) return { written: 0, expired: 0 }
   let backlogged: string | undefined
   for (const [index, { key, value, ttlMs }] of entries.entries()) {
-    const version = withEntryIndexInErrors(index, () =>
+    const written = withEntryIndexInErrors(index, () =>
       callAddon(native, (n) =>
         typeof value === 'string' ? n.setText(key, value, ttlMs) : n.setBytes(key, value, ttlMs),
       ),
     )
-    if (version.length > 32) backlogged = key
+    if (isBacklogged(written)) backlogged = key
   }
   await waitForBacklog(host, backlogged)
   return { written: entries.length, expired: 0 }

@@ -2,7 +2,9 @@
 //
 // Each entry becomes an ordinary write: a default loses its low rank, and a short-lived key can leave a tombstone for
 // a day. Only this member's limits are checked in advance, although the state must fit into every member.
+
 import { writeIgnoringQuotas } from '../../addon/natives.js'
+import { isBacklogged } from '../../addon/written.js'
 import { argument, boolean, checkKey, integer, object, only, string } from '../../common/check.js'
 import { COUNTERS_NAMESPACE_PREFIX, isPeriod, isSum } from '../../common/counter-layout.js'
 import { callAddon } from '../../common/errors.js'
@@ -92,7 +94,8 @@ function apply(
     if (write === undefined) continue
     const [key, ttlMs] = [space + write.key, Number.isFinite(write.ttlMs) ? write.ttlMs : undefined]
     withEntryIndexInErrors(index, () => {
-      if (callAddon(native, (n) => n.setBytes(key, write.bytes, ttlMs)).length > 32) applied.backlogged = key
+      const written = callAddon(native, (n) => n.setBytes(key, write.bytes, ttlMs))
+      if (isBacklogged(written)) applied.backlogged = key
       if (remove !== undefined && callAddon(native, (n) => n.delete(space + remove)))
         applied.keys.push(space + remove)
     })
