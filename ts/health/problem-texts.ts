@@ -3,6 +3,7 @@ import { show } from '../common/check.js'
 import { formatUtc, quoteForShell } from '../common/plain.js'
 import { withReason } from '../common/reasons.js'
 import { epochMs } from '../common/timers.js'
+import { duration } from '../common/units.js'
 import { forceLeaveAdvice, forceLeaveCommand } from './force-leave.js'
 import type { Problem, ProblemCode } from './health.js'
 import { quotaRemedy, storeFillingText } from './limits.js'
@@ -11,11 +12,7 @@ type ProblemText = readonly [message: string, remedy: string]
 
 const ORIGINAL_DIRECTORY = 'its original storage directory: a copy or a restored backup does not count'
 
-function formatDuration(ms: number | undefined): string {
-  const secs = Math.round((ms ?? 0) / 1_000)
-  if (secs < 120) return `${secs} s`
-  return secs < 7_200 ? `${Math.round(secs / 60)} min` : `${Math.round(secs / 3_600)} h`
-}
+const formatDuration = (ms: number | undefined): string => duration(ms ?? 0)
 
 const formatMegabytes = (bytes: number | undefined): string => `${Math.round((bytes ?? 0) / 1e6)} MB`
 
