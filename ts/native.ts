@@ -1,19 +1,9 @@
-import { closeSync, openSync, readdirSync, readSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 // Import the whole module, because webpack replaces a `createRequire` that is imported by name.
 import Module from 'node:module'
 import { join, resolve } from 'node:path'
 import type * as Binding from '../native/hearsay.cjs'
-import {
-  causeMessages,
-  explainBundled,
-  explainLoadFailure,
-  type Libc,
-  type LibcReport,
-  libcOfExecutable,
-  libcOfReport,
-  type Platform,
-  packageOf,
-} from './addon/platform.js'
+import { causeMessages, explainBundled, explainLoadFailure, type Platform } from './addon/platform.js'
 import { attempt, HearsayError } from './common/errors.js'
 import { version } from './common/version.js'
 import { findInstallation, runningFile } from './installation.js'
@@ -51,13 +41,12 @@ export function binding(): typeof Binding {
 }
 
 function loadAddon(): typeof Binding {
-  const libc = process.platform === 'linux' ? executableLibc() : null
   let addon: typeof Binding
   try {
-    addon = requireAddon(libc)
+    addon = requireAddon()
   } catch (cause) {
     if (cause instanceof HearsayError) throw cause
-    const text = explainLoadFailure(currentPlatform(libc), cause, attempt(builtPlatforms))
+    const text = explainLoadFailure(currentPlatform(), cause, attempt(builtPlatforms))
     throw new HearsayError('ERR_HEARSAY_ADDON', text, { cause })
   }
   // The loader that napi-rs generates obeys NAPI_RS_NATIVE_LIBRARY_PATH, which may be meant for another addon.
@@ -72,15 +61,12 @@ function loadAddon(): typeof Binding {
 }
 
 /** Loads the binary that the environment names, or else that of the installed package. */
-function requireAddon(libc: Libc | null): typeof Binding {
+function requireAddon(): typeof Binding {
   const ownPath = process.env.HEARSAY_ADDON_PATH?.trim()
   if (ownPath) return requireBinary(ownPath)
   const root = findInstallation()
-  if (root !== undefined) {
-    const require = Module.createRequire(join(root, 'dist', 'index.cjs'))
-    return loadMusl(require, libc) ?? (require('../native/hearsay.cjs') as typeof Binding)
-  }
-  throw new HearsayError('ERR_HEARSAY_ADDON', explainBundled(runningFile()))
+  if (root === undefined) throw new HearsayError('ERR_HEARSAY_ADDON', explainBundled(runningFile()))
+  return Module.createRequire(join(root, 'dist', 'index.cjs'))('../native/hearsay.cjs') as typeof Binding
 }
 
 /** Loads the binary that `HEARSAY_ADDON_PATH` names. A relative path starts at the working directory. */
@@ -100,56 +86,12 @@ function builtPlatforms(): string[] {
   return files.flatMap((file) => /^hearsay\.([\w-]+)\.node$/.exec(file)?.[1] ?? [])
 }
 
-/**
- * Loads the musl build of the addon if Node.js is linked against musl and that build is installed. The loader
- * that napi-rs generates checks the system's C library instead, so it picks the wrong build for a musl
- * Node.js on a glibc system.
- */
-function loadMusl(require: NodeJS.Require, libc: Libc | null): typeof Binding | undefined {
-  if (libc !== 'musl') return undefined
-  const suffix = `linux-${process.arch}-musl`
-  for (const name of [`../native/hearsay.${suffix}.node`, packageOf(suffix)]) {
-    try {
-      require.resolve(name)
-    } catch {
-      continue
-    }
-    return require(name) as typeof Binding
-  }
-  return undefined
-}
-
-/** The C library that this Node.js is linked against; null if it cannot be determined. */
-function executableLibc(): Libc | null {
-  const head = Buffer.alloc(4096)
-  let length = 0
-  try {
-    const file = openSync(process.execPath, 'r')
-    try {
-      length = readSync(file, head, 0, head.length, 0)
-    } finally {
-      closeSync(file)
-    }
-  } catch {
-    // The executable is unreadable, so fall back to the diagnostic report.
-  }
-  const libc = libcOfExecutable(process.execPath, head.toString('latin1', 0, length))
-  return libc ?? libcOfReport(diagnosticReport())
-}
-
-function diagnosticReport(): LibcReport {
+/** The platform of this process, for the message of a failed load. */
+function currentPlatform(): Platform {
+  const { platform: os, arch } = process
+  if (os !== 'linux') return { os, arch, libc: null, glibc: null }
   // Without `excludeNetwork`, the report does a reverse DNS lookup for each socket, which can be slow.
-  const report = process.report as typeof process.report & { excludeNetwork?: boolean }
-  const before = report.excludeNetwork
-  report.excludeNetwork = true
-  try {
-    return report.getReport() as LibcReport
-  } finally {
-    report.excludeNetwork = before ?? false
-  }
-}
-
-function currentPlatform(libc: Libc | null): Platform {
-  const glibc = libc === 'glibc' ? (diagnosticReport().header?.glibcVersionRuntime ?? null) : null
-  return { os: process.platform, arch: process.arch, libc, glibc }
+  const report = Object.assign(process.report, { excludeNetwork: true }).getReport()
+  const glibc = (report as { header: { glibcVersionRuntime?: string } }).header.glibcVersionRuntime ?? null
+  return { os, arch, libc: glibc === null ? 'musl' : 'glibc', glibc }
 }

@@ -8,8 +8,6 @@ import test from 'ava'
 import {
   causeMessages,
   explainLoadFailure,
-  libcOfExecutable,
-  libcOfReport,
   type Platform,
   PREBUILT_PLATFORMS,
   packageOf,
@@ -21,17 +19,6 @@ import { installed } from '../support/installed.js'
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const glibc: Platform = { os: 'linux', arch: 'x64', libc: 'glibc', glibc: '2.36' }
 const musl: Platform = { os: 'linux', arch: 'arm64', libc: 'musl', glibc: null }
-
-test('the C library is detected from the executable, or else from the process report', (t) => {
-  t.is(libcOfExecutable('/usr/bin/node', '\x7fELF\0/lib64/ld-linux-x86-64.so.2\0'), 'glibc')
-  t.is(libcOfExecutable('/usr/bin/node', '\x7fELF\0/lib/ld-musl-x86_64.so.1\0'), 'musl')
-  // If Node.js is started through the dynamic loader, the executable is the loader.
-  t.is(libcOfExecutable('/opt/musl/ld-musl-aarch64.so.1', '\x7fELF'), 'musl')
-  t.is(libcOfExecutable('/usr/bin/node', '\x7fELF'), null)
-  t.is(libcOfReport({ header: { glibcVersionRuntime: '2.36' } }), 'glibc')
-  t.is(libcOfReport({ header: {}, sharedObjects: ['/lib/ld-musl-x86_64.so.1'] }), 'musl')
-  t.is(libcOfReport({}), null)
-})
 
 test('every target in package.json has a suffix, a scoped package and an entry in the loader', (t) => {
   const { napi } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))

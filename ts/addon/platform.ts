@@ -1,24 +1,15 @@
 import { isError } from '../common/errors.js'
 
-/** The C library that Node.js is linked against on Linux. */
-export type Libc = 'glibc' | 'musl'
-
 /** The platform of this process, for which the addon needs a binary. */
 export interface Platform {
   /** The value of `process.platform`. */
   readonly os: string
   /** The value of `process.arch`. */
   readonly arch: string
-  /** The C library of this Node.js. Null if it is unknown, or if the system is not Linux. */
-  readonly libc: Libc | null
+  /** The C library of this Node.js. Null if the system is not Linux. */
+  readonly libc: 'glibc' | 'musl' | null
   /** Version of the running glibc; null without glibc. */
   readonly glibc: string | null
-}
-
-/** The part of `process.report.getReport()` that identifies the C library. */
-export interface LibcReport {
-  readonly header?: { readonly glibcVersionRuntime?: string }
-  readonly sharedObjects?: readonly string[]
 }
 
 /** The platforms with a prebuilt binary. Each has its own package: see {@link packageOf}. */
@@ -32,23 +23,6 @@ export const PREBUILT_PLATFORMS: readonly string[] = [
   'win32-x64-msvc',
   'win32-arm64-msvc',
 ]
-
-/**
- * Detects the C library from the name of the dynamic loader, and returns null if none is found. The name is
- * normally in `head`, the executable's first bytes. It is in `path` if Node.js was started through the loader
- * explicitly.
- */
-export function libcOfExecutable(path: string, head: string): Libc | null {
-  if (path.includes('ld-musl-') || head.includes('/ld-musl-')) return 'musl'
-  return head.includes('/ld-linux') ? 'glibc' : null
-}
-
-/** Detects the C library from the diagnostic report of Node.js; null if it is inconclusive. */
-export function libcOfReport(report: LibcReport): Libc | null {
-  if (report.header?.glibcVersionRuntime !== undefined) return 'glibc'
-  const musl = (path: string): boolean => path.includes('libc.musl-') || path.includes('ld-musl-')
-  return report.sharedObjects?.some(musl) ? 'musl' : null
-}
 
 /**
  * Returns the suffix of the npm package for a platform, such as `linux-x64-musl`, whether or not that package

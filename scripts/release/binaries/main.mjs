@@ -124,6 +124,8 @@ async function smoke({ suffix, run: how }, file) {
   writeFileSync(join(app, 'smoke.mjs'), SMOKE)
   cpSync(join(ROOT, 'scripts/release/binaries/failover.mjs'), join(app, 'failover.mjs'))
   writeFileSync(join(app, 'example.mjs'), example())
+  // The loader picks a binary by the system's C library, and this musl Node.js runs on a glibc system.
+  const env = suffix.endsWith('musl') ? { HEARSAY_ADDON_PATH: join(platform, manifest.main) } : {}
   const resultOf = async (name, ...args) => {
     const resultFile = join(app, `${name}.json`)
     const limit = ['timeout', '--kill-after=5', String(SMOKE_MS / 1000)]
@@ -131,7 +133,7 @@ async function smoke({ suffix, run: how }, file) {
       started.tree === undefined
         ? [...limit, ...started, join(app, `${name}.mjs`), resultFile, ...args]
         : [...limit, ...inWine(started, `/tmp/app-${suffix}`, name)]
-    const { code, output } = await run(line, { quiet: true, cwd: app })
+    const { code, output } = await run(line, { quiet: true, cwd: app, env })
     // Under wine there is no standard output, so the result is always written to a file.
     if (!existsSync(resultFile)) throw new Error(`${name} failed with code ${code}:\n${output.slice(-2000)}`)
     return JSON.parse(readFileSync(resultFile, 'utf8'))
