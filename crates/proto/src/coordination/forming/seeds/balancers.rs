@@ -11,6 +11,7 @@ use hearsay_locks::types::LockRule;
 
 use crate::coordination::forming::{Context, Forming, View};
 use crate::shared::seeds::Sighting;
+use crate::time::Mono;
 
 /// HELLOs per round to a shared address, while this member has found no cluster.
 const FLOWS_PER_SHARED_SEED: usize = 8;
@@ -41,12 +42,16 @@ pub(super) fn has_only_shared_seeds(view: &View<'_>) -> bool {
     !shared.is_empty() && !view.seeds.survey(view.member_table).iter().any(is_direct)
 }
 
+/// Whether this member neither has the state of a cluster nor knows a peer that does.
+fn lacks_state(view: &View<'_>) -> bool {
+    !view.join.is_synced && !view.join.knows_synced_member
+}
+
 impl Forming {
     /// The shared seed addresses behind which this member still searches. The host must probe them on new
     /// connections, because members with other keys ignore a HELLO.
     pub fn searched_seeds(view: &View<'_>) -> Vec<SocketAddr> {
-        let is_searching = !view.join.is_synced && !view.join.knows_synced_member;
-        if is_searching { Vec::from_iter(shared_seeds(view)) } else { Vec::new() }
+        if lacks_state(view) { Vec::from_iter(shared_seeds(view)) } else { Vec::new() }
     }
 
     /// A seed address that has led back to this member, if this member has founded a cluster and is alone.
@@ -55,24 +60,32 @@ impl Forming {
         view.seeds.looped().find(|at| is_alone && is_remote(view, *at))
     }
 
+    fn are_new_flows_due(&self, now: Mono, view: &View<'_>) -> bool {
+        let has_tried_seeds = view.join.has_joined || view.join.started_alone;
+        if view.is_leaving || !has_tried_seeds {
+            return false;
+        }
+        if lacks_state(view) {
+            return true;
+        }
+        view.member_table.live_count() == 1 && now >= self.next_flows_at
+    }
+
     /// The addresses to send HELLO to, each from a new UDP port. Call it about once a second.
     pub fn take_new_flows(&mut self, cx: &mut Context<'_>) -> Vec<SocketAddr> {
         let (now, view) = (cx.now.mono, cx.view);
-        let (join, is_alone) = (view.join, view.member_table.live_count() == 1);
-        let is_searching = !join.is_synced && !join.knows_synced_member;
-        let is_due = is_searching || is_alone && now >= self.next_flows_at;
-        if !is_due || view.is_leaving || !(join.has_joined || join.started_alone) {
+        if !self.are_new_flows_due(now, &view) {
             return Vec::new();
         }
         self.next_flows_at = now + ALONE_ROUND_INTERVAL;
         let shared = shared_seeds(&view);
         let mut addresses = Vec::from_iter(shared.iter().copied());
-        if is_alone {
+        if view.member_table.live_count() == 1 {
             let silent = view.seeds.unoccupied_seed_addresses(view.member_table, usize::MAX);
             addresses.extend(silent.into_iter().filter(|at| is_remote(&view, *at) && !shared.contains(at)));
         }
         addresses.retain(|at| !view.observed.is_other_cluster_at(now, *at));
-        let flows = |at| if is_searching && shared.contains(&at) { FLOWS_PER_SHARED_SEED } else { 1 };
+        let flows = |at| if lacks_state(&view) && shared.contains(&at) { FLOWS_PER_SHARED_SEED } else { 1 };
         let chosen = cx.rng.distinct(ADDRESSES_PER_ROUND_MAX, addresses.len());
         chosen
             .into_iter()

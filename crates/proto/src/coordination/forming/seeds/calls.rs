@@ -66,15 +66,16 @@ impl Forming {
     /// seeds often, because they may restart at new addresses.
     pub fn has_lost_seeds(view: &View<'_>, locks: &Locks) -> bool {
         let View { member_table, seeds, join, .. } = *view;
-        let had_cluster = locks.term().is_some()
-            || join.has_joined
-            || member_table.live_count() > 1
-            || seeds.has_found_peer(member_table);
+        let had_peers = join.has_joined || member_table.live_count() > 1;
+        let had_cluster = had_peers || locks.term().is_some() || seeds.has_found_peer(member_table);
+        if !had_cluster || !knows_cluster(view, locks) {
+            return false;
+        }
+        if seeds.includes_me(member_table.me().address()) {
+            return false;
+        }
         let is_live = |seed: &Sighting<'_>| matches!(seed, Sighting::Member(_) | Sighting::PortOwner(_));
-        had_cluster
-            && knows_cluster(view, locks)
-            && !seeds.includes_me(member_table.me().address())
-            && !seeds.survey(member_table).iter().any(is_live)
+        !seeds.survey(member_table).iter().any(is_live)
     }
 
     /// Resumes the calls. Call it when the member at a seed address may have gone.
@@ -87,8 +88,8 @@ impl Forming {
 
     /// The interval depends on the current cluster size, so that the survivors of a mass exit call soon.
     pub(in crate::coordination::forming) fn next_call_at(&self, view: &View<'_>, locks: &Locks) -> Mono {
-        let is_calling =
-            |_: &Mono| may_call(view, locks) && (view.join.has_joined || view.join.started_alone);
+        let has_tried_seeds = view.join.has_joined || view.join.started_alone;
+        let is_calling = |_: &Mono| has_tried_seeds && may_call(view, locks);
         // One member always uses the minimum interval. The other members send at random times, which can leave
         // long gaps in a large cluster.
         let members =
@@ -139,7 +140,10 @@ impl Forming {
     /// for a process that is only just joining.
     pub fn handle_caller(&mut self, cx: &mut Context<'_>, caller: MemberId, is_synced: bool) {
         self.bootstrap.record_caller(cx.at(), caller, |id| cx.view.is_known(id));
-        if is_synced && self.must_announce(cx, caller) && self.bootstrap.take_caller_report(cx.at()) {
+        if !is_synced || !self.must_announce(cx, caller) {
+            return;
+        }
+        if self.bootstrap.take_caller_report(cx.at()) {
             let seeds = cx.view.seeds.live_seeds(cx.view.member_table);
             cx.locks.report_caller(caller, |id| !seeds.contains(&id));
         }
@@ -157,10 +161,8 @@ impl Forming {
     /// exited with that peer, and this member need not be connected to any of them.
     pub fn handle_connection(&mut self, cx: &mut Context<'_>, id: MemberId) {
         let (now, View { member_table, seeds, observed, .. }) = (cx.now.mono, cx.view);
-        if member_table.is_live(id)
-            && !observed.witnesses(id).is_connected
-            && observed.round_trip(id).is_far()
-        {
+        let is_disconnected = member_table.is_live(id) && !observed.witnesses(id).is_connected;
+        if is_disconnected && observed.round_trip(id).is_far() {
             self.watch_seeds(cx, RoundTrip::is_far);
             self.far_seeds.schedule(now);
             self.far_seeds.start_lookups(
@@ -183,11 +185,8 @@ impl Forming {
         self.far_seeds.schedule_next_lookup(now, |is_seed| {
             cx.rng.up_to(seed_call_interval(if is_seed { near.min(seeds.len()) } else { near }))
         });
-        if are_all_far
-            && knows_cluster(view, cx.locks)
-            && !view.is_leaving
-            && !self.census(view).has(SeedState::Own)
-        {
+        let has_cluster_to_offer = knows_cluster(view, cx.locks) && !view.is_leaving;
+        if are_all_far && has_cluster_to_offer && !self.census(view).has(SeedState::Own) {
             cx.actions.push(Action::LookUpSeeds);
         }
     }

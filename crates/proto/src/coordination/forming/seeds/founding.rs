@@ -40,6 +40,13 @@ pub(in crate::coordination::forming) struct Founding {
 }
 
 impl Founding {
+    fn record_seeds(&mut self, now: Mono, view: &View<'_>, census: &Census) {
+        self.has_found_cluster = self.has_found_cluster || view.seeds.has_found_peer(view.member_table);
+        if !view.seeds.lists_me() && census.has(SeedState::Own) {
+            self.port_seed_since.get_or_insert(now);
+        }
+    }
+
     /// When members that have found only each other stop waiting for their seeds.
     fn wait_ends_at(&self, view: &View<'_>, wait: SyncWait) -> Mono {
         let since = view.seeds.search_since().max(self.port_seed_since.unwrap_or_default());
@@ -54,53 +61,66 @@ impl Founding {
 
 /// Whether this member's join has found no cluster, and the member is not synced yet.
 fn is_searching(view: &View<'_>) -> bool {
-    view.join.started_alone && !view.join.is_synced || view.join.is_held
+    let has_found_no_member = view.join.started_alone && !view.join.is_synced;
+    has_found_no_member || view.join.is_held
 }
 
 impl Forming {
     /// When a member that started alone stops waiting for its seeds, and founds a cluster.
     pub(crate) fn founds_at(&self, view: &View<'_>) -> Mono {
         let View { member_table, seeds, join, .. } = *view;
-        // A member that has objected compares its entries instead, because the peer that it awaited may have the state.
-        let needs_peers = || self.may_object() || self.is_founding_forbidden(view);
-        if !join.started_alone || join.is_synced || join.is_found_by_cluster || needs_peers() {
-            Mono::FAR
-        } else if !seeds.is_pending()
-            && member_table.live_count() == 1
-            && seeds.resolve_only_to_me(member_table.me().address())
-        {
-            Mono(0)
-        } else {
-            self.founding
-                .wait_ends_at(view, if seeds.lists_me() { SyncWait::Search } else { SyncWait::Listing })
+        let is_unsynced_alone = join.started_alone && !join.is_synced;
+        if !is_unsynced_alone || join.is_found_by_cluster {
+            return Mono::FAR;
         }
+        // A member that has objected compares its entries instead, because the peer that it awaited may have the state.
+        if self.may_object() || self.is_founding_forbidden(view) {
+            return Mono::FAR;
+        }
+        let is_only_seed = || !seeds.is_pending() && seeds.resolve_only_to_me(member_table.me().address());
+        if member_table.live_count() == 1 && is_only_seed() {
+            return Mono(0);
+        }
+        self.founding.wait_ends_at(view, if seeds.lists_me() { SyncWait::Search } else { SyncWait::Listing })
+    }
+
+    /// Records what the seeds show now, and returns whether this member must stay unsynced.
+    pub fn holds_cold_start(&mut self, now: Mono, view: &View<'_>) -> bool {
+        let census = self.census(view);
+        self.founding.record_seeds(now, view, &census);
+        self.must_stay_unsynced(now, view, &census)
     }
 
     /// Whether this member must not yet become synced by matching peers that are not synced either.
-    pub fn holds_cold_start(&mut self, now: Mono, view: &View<'_>) -> bool {
-        let census = self.census(view);
-        let is_guess = has_only_shared_seeds(view);
-        let founding = &mut self.founding;
-        founding.has_found_cluster =
-            founding.has_found_cluster || view.seeds.has_found_peer(view.member_table);
-        if !view.seeds.lists_me() && census.has(SeedState::Own) {
-            founding.port_seed_since.get_or_insert(now);
+    fn must_stay_unsynced(&self, now: Mono, view: &View<'_>, census: &Census) -> bool {
+        let is_waiting = |wait| now < self.founding.wait_ends_at(view, wait);
+        if !self.founding.has_found_cluster && is_waiting(census.sync_wait()) {
+            return true;
         }
-        !founding.has_found_cluster && now < founding.wait_ends_at(view, census.sync_wait())
-            || is_guess && now < founding.wait_ends_at(view, SyncWait::Search)
-            || self.is_founding_forbidden(view)
+        // A load balancer may have led only to other new members, and hide a running cluster.
+        if has_only_shared_seeds(view) && is_waiting(SyncWait::Search) {
+            return true;
+        }
+        self.is_founding_forbidden(view)
     }
 
     /// Whether this member has reached no seed, and must keep waiting for one because it is not a seed itself.
     pub fn waits_for_seeds(&self, view: &View<'_>) -> bool {
-        is_searching(view) && !view.seeds.lists_me() && self.founding.port_seed_since.is_none()
+        let is_seed = || view.seeds.lists_me() || self.founding.port_seed_since.is_some();
+        is_searching(view) && !is_seed()
     }
 
     /// Whether the host may route traffic to this member: it is synced, or it only waits for seeds at which no
     /// process runs. Locks, claims and other users of the state wait until it is synced.
     pub fn may_serve(&self, view: &View<'_>) -> bool {
-        let is_vacant = || self.founding.serves && is_searching(view) && !self.is_founding_forbidden(view);
-        (view.join.is_synced || is_vacant()) && !view.is_leaving
+        if view.is_leaving {
+            return false;
+        }
+        if view.join.is_synced {
+            return true;
+        }
+        let has_only_vacant_seeds = self.founding.serves && is_searching(view);
+        has_only_vacant_seeds && !self.is_founding_forbidden(view)
     }
 
     /// Tracks for how long no process has been running at any seed, and lets this member accept traffic after

@@ -24,9 +24,12 @@ pub(in crate::coordination::forming) struct Memory {
 impl Memory {
     /// Whether every saved host has a live member again, and `address` is on none of them.
     pub fn is_back_without(&self, view: &View<'_>, address: SocketAddr) -> bool {
+        if self.count_hosts(view) <= 1 || self.hosts.contains(&address.ip()) {
+            return false;
+        }
         let is_back =
             |ip: &IpAddr| view.member_table.live_profiles().any(|profile| profile.address.ip() == *ip);
-        self.count_hosts(view) > 1 && !self.hosts.contains(&address.ip()) && self.hosts.iter().all(is_back)
+        self.hosts.iter().all(is_back)
     }
 
     /// Whether several members are live, on more than half as many hosts as were saved. Hosts are counted instead of

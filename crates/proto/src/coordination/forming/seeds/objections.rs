@@ -9,7 +9,7 @@ use std::time::Duration;
 use hearsay_locks::types::LockRule;
 
 use super::balancers::{has_only_shared_seeds, shared_seeds};
-use crate::coordination::forming::{Census, Forming, View};
+use crate::coordination::forming::{Forming, View};
 use crate::shared::config::Config;
 use crate::shared::member::{MemberId, Profile, SHARES_PORT};
 use crate::shared::member_table::MemberTable;
@@ -107,7 +107,8 @@ pub(in crate::coordination::forming) fn count_members(
 
 /// Whether this member has the state of a cluster, or can copy it.
 fn has_found_cluster(view: &View<'_>) -> bool {
-    view.join.is_synced || view.join.knows_synced_member && view.member_table.live_count() > 1
+    let has_synced_peer = view.join.knows_synced_member && view.member_table.live_count() > 1;
+    view.join.is_synced || has_synced_peer
 }
 
 impl Forming {
@@ -156,9 +157,10 @@ impl Forming {
 
     /// Whether this member or a live peer objects to founding a cluster.
     pub(in crate::coordination::forming) fn is_founding_forbidden(&self, view: &View<'_>) -> bool {
-        self.objects(view)
-            || !has_found_cluster(view)
-                && self.objections.peers.iter().any(|id| view.member_table.is_live(*id))
+        if self.objects(view) {
+            return true;
+        }
+        !has_found_cluster(view) && self.objections.peers.iter().any(|id| view.member_table.is_live(*id))
     }
 
     /// The cluster IDs that belong on disk. They prove to the next process that the cluster was formed, so a member
@@ -170,9 +172,12 @@ impl Forming {
     /// Whether a faulty process counts as partitioned, because several members are most of the seeds. Most of the saved
     /// hosts do too, because a cluster may have only one or two seeds.
     fn outnumbers_faults(&self, view: &View<'_>) -> bool {
-        let is_majority = |census: Census| census.reached() > 1 && census.has_majority(false);
-        self.objections.remembers_cluster && self.memory.are_most_back(view)
-            || is_majority(self.census(view)) && !has_only_shared_seeds(view)
+        if self.objections.remembers_cluster && self.memory.are_most_back(view) {
+            return true;
+        }
+        let census = self.census(view);
+        let has_most_seeds = census.reached() > 1 && census.has_majority(false);
+        has_most_seeds && !has_only_shared_seeds(view)
     }
 
     /// The addresses at which this member has a sign of a cluster that it cannot join. A fault is void once it is
@@ -187,8 +192,10 @@ impl Forming {
         }
         let shared = shared_seeds(view);
         let is_void = |at| {
-            view.seeds.live_at(at, view.member_table).is_some()
-                || self.objections.remembers_cluster && self.memory.is_back_without(view, at)
+            if view.seeds.live_at(at, view.member_table).is_some() {
+                return true;
+            }
+            self.objections.remembers_cluster && self.memory.is_back_without(view, at)
         };
         let counts = |at: &SocketAddr| shared.contains(at) || !is_void(*at);
         let is_outnumbered = LazyCell::new(|| self.outnumbers_faults(view));

@@ -79,75 +79,96 @@ impl Forming {
     /// Whether this member has reached the cluster that its seeds name: it has seen more than half of them, or
     /// knows a group of voters.
     pub fn has_reached_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
-        let has_majority = || self.has_seen_majority() || self.census(view).has_majority(view.join.is_synced);
-        locks.term().is_some()
-            || view.join.is_synced && self.bootstrap.has_met_cluster()
-            || !self.is_founding_forbidden(view) && has_majority()
+        if locks.term().is_some() {
+            return true;
+        }
+        if view.join.is_synced && self.bootstrap.has_met_cluster() {
+            return true;
+        }
+        if self.is_founding_forbidden(view) {
+            return false;
+        }
+        self.has_seen_majority() || self.census(view).has_majority(view.join.is_synced)
     }
 
     /// Whether this member has no peers, or has found only processes on its own machine and no other seed.
     pub fn lacks_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
+        if view.member_table.live_count() <= 1 || view.join.is_held {
+            return true;
+        }
+        if self.has_reached_cluster(view, locks) {
+            return false;
+        }
         let ip = view.member_table.me().address().ip();
-        let lacks_remote_seeds = || {
-            let state = |at| if trusts_refusal(view, at) { SeedState::Stopped } else { SeedState::Silent };
-            let census = Census::take(view, state);
-            !census.has(SeedState::Live) && !census.missing().is_empty()
-        };
-        view.member_table.live_count() <= 1
-            || view.join.is_held
-            || !self.has_reached_cluster(view, locks)
-                && view.member_table.live_profiles().all(|profile| profile.address.ip() == ip)
-                && lacks_remote_seeds()
+        if view.member_table.live_profiles().any(|profile| profile.address.ip() != ip) {
+            return false;
+        }
+        let state = |at| if trusts_refusal(view, at) { SeedState::Stopped } else { SeedState::Silent };
+        let census = Census::take(view, state);
+        !census.has(SeedState::Live) && !census.missing().is_empty()
     }
 
-    /// Whether this member has probably found the members at all its seeds. Until then, it keeps checking their
-    /// ports.
+    /// Continues the search for the members at the seeds. Returns whether it has probably found them all.
     pub fn has_met(&mut self, cx: &mut Context<'_>) -> bool {
-        if !self.bootstrap.has_met() {
-            cx.locks.request_seed_check(cx.at());
-            self.check_unseen_seeds(cx);
-            let View { member_table, seeds, .. } = cx.view;
-            let is_member = |seed| seeds.live_at(seed, member_table).is_some();
-            let refused_at = (!self.ports.is_empty()).then(|| self.ports.all_refused_at(is_member));
-            let census = self.census(&cx.view);
-            self.bootstrap.record_search(cx.at(), &census, refused_at, cx.view.config);
-        }
+        self.update_search(cx);
         self.bootstrap.has_met()
     }
 
-    /// Whether this member has waited long enough for the members that may know of earlier claims (`C0`).
-    pub fn may_claim(&mut self, cx: &mut Context<'_>) -> bool {
-        if !self.bootstrap.may_claim()
-            && self.has_met(cx)
-            && !self.awaits_listing(cx.now.mono, &cx.view, cx.locks)
-        {
-            let (now, view) = (cx.now.mono, &cx.view);
-            let (census, is_new) = (self.census(view), !has_established_seed(view));
-            // Workers of earlier starts stay saved for a day. A single machine must not wait for them each time.
-            let successors = if is_new {
-                view.seeds.successors(view.member_table, census.has_several_seeds(), &self.memory.left)
-            } else {
-                Vec::new()
-            };
-            cx.actions
-                .extend(self.disk_wait.take_comparisons(now, &successors).into_iter().map(Action::Compare));
-            // The member that bootstrapped a group has already waited for calls.
-            let awaits_calls = is_new && self.may_precede_bootstrap(cx);
-            let awaits_disks = self.disk_wait.is_waiting(now, &successors);
-            self.bootstrap.record_claim_waits(&census, awaits_calls, awaits_disks);
+    /// Keeps checking the ports of the seeds until their members have been found.
+    fn update_search(&mut self, cx: &mut Context<'_>) {
+        if self.bootstrap.has_met() {
+            return;
         }
+        cx.locks.request_seed_check(cx.at());
+        self.update_bootstrap_evidence(cx);
+        let View { member_table, seeds, .. } = cx.view;
+        let is_member = |seed| seeds.live_at(seed, member_table).is_some();
+        let refused_at = (!self.ports.is_empty()).then(|| self.ports.all_refused_at(is_member));
+        let census = self.census(&cx.view);
+        self.bootstrap.record_search(cx.at(), &census, refused_at, cx.view.config);
+    }
+
+    /// Continues the waits for the members that may know of earlier claims (`C0`). Returns whether they are over.
+    pub fn may_claim(&mut self, cx: &mut Context<'_>) -> bool {
+        self.update_claim_waits(cx);
         self.bootstrap.may_claim()
+    }
+
+    fn update_claim_waits(&mut self, cx: &mut Context<'_>) {
+        if self.bootstrap.may_claim() {
+            return;
+        }
+        self.update_search(cx);
+        if !self.bootstrap.has_met() || self.awaits_listing(cx.now.mono, &cx.view, cx.locks) {
+            return;
+        }
+        let (now, view) = (cx.now.mono, &cx.view);
+        let (census, is_new) = (self.census(view), !has_established_seed(view));
+        // Workers of earlier starts stay saved for a day. A single machine must not wait for them each time.
+        let successors = if is_new {
+            view.seeds.successors(view.member_table, census.has_several_seeds(), &self.memory.left)
+        } else {
+            Vec::new()
+        };
+        cx.actions.extend(self.disk_wait.take_comparisons(now, &successors).into_iter().map(Action::Compare));
+        // The member that bootstrapped a group has already waited for calls.
+        let awaits_calls = is_new && self.may_precede_bootstrap(cx);
+        let awaits_disks = self.disk_wait.is_waiting(now, &successors);
+        self.bootstrap.record_claim_waits(&census, awaits_calls, awaits_disks);
     }
 
     /// Whether the first claim waits, because DNS may be hiding the other members behind a cached "no such name".
     pub fn awaits_listing(&self, now: Mono, view: &View<'_>, locks: &Locks) -> bool {
         let since = view.seeds.unlisted_since();
-        let has_found_cluster = self.has_seen_majority()
-            || locks.term().is_some()
-            || view.seeds.has_found_peer(view.member_table);
+        if now < since || self.bootstrap.may_claim() {
+            return false;
+        }
+        let knows_cluster = self.has_seen_majority() || locks.term().is_some();
+        if knows_cluster || view.seeds.has_found_peer(view.member_table) {
+            return false;
+        }
         // A directory that remembers other hosts shows that the empty answer is wrong, however long it lasts.
-        let is_doubted = now < since + NEGATIVE_CACHE_WAIT || self.memory.count_hosts(view) > 1;
-        since <= now && is_doubted && !has_found_cluster && !self.bootstrap.may_claim()
+        now < since + NEGATIVE_CACHE_WAIT || self.memory.count_hosts(view) > 1
     }
 
     /// Reports to the locks whether this member may bootstrap a group. Call it before each lock request, because
@@ -157,7 +178,8 @@ impl Forming {
         self.memory.was_last_voter &= is_bootstrapping;
         let counts = is_bootstrapping && !self.presumes_seeds_dead(cx);
         let unknown_seeds = if counts { self.unknown_seeds(&cx.view).len() } else { 0 };
-        let joined = self.check_unseen_seeds(cx);
+        self.update_bootstrap_evidence(cx);
+        let joined = self.join_progress(cx);
         cx.locks.set_joined(joined, unknown_seeds);
     }
 
@@ -189,32 +211,52 @@ impl Forming {
         unknown
     }
 
-    /// Whether this member may bootstrap a group of voters, or agree to a peer's bootstrap. Even a resumption or an
-    /// operator's bootstrap needs more than half of the seeds that may be running.
-    fn may_bootstrap(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.is_founding_forbidden(&cx.view) {
-            return false;
-        }
-        if cx.locks.term().is_some() {
-            self.objections.is_restarting = false;
-            return true;
-        }
-        self.record_census(cx);
-        self.awaited_for_locks(&cx.view).is_none()
-            && (self.has_seen_majority() || cx.view.join.is_synced && self.presumes_seeds_dead(cx))
-    }
-
-    /// Updates the list of seeds whose ports are checked. Returns the progress of the join and the results of those
-    /// checks, from which the locks decide whether to bootstrap a group of voters.
-    fn check_unseen_seeds(&mut self, cx: &mut Context<'_>) -> Joined {
+    /// Updates what [`Forming::join_progress`] reads: the seeds whose ports are checked, the census and the last voters.
+    fn update_bootstrap_evidence(&mut self, cx: &mut Context<'_>) {
         let view = cx.view;
-        let View { member_table, seeds, .. } = view;
         if cx.locks.lacks_group_at(cx.at()) {
             self.ports.set(view.addresses_to_find());
             let is_name = |seed: &String| seed.parse::<SocketAddr>().is_err();
-            let has_unresolved = !seeds.are_resolved() && self.unknown_seeds(&view).iter().any(is_name);
+            let has_unresolved = !view.seeds.are_resolved() && self.unknown_seeds(&view).iter().any(is_name);
             self.ports.set_unresolved(has_unresolved);
         }
+        if !self.is_founding_forbidden(&view) {
+            if cx.locks.term().is_some() {
+                self.objections.is_restarting = false;
+            } else {
+                self.record_census(cx);
+            }
+        }
+        self.prepare_resumption(cx);
+    }
+
+    /// Whether this member may bootstrap a group of voters, or agree to a peer's bootstrap. Even a resumption or an
+    /// operator's bootstrap needs more than half of the seeds that may be running.
+    fn may_bootstrap(&self, cx: &Context<'_>) -> bool {
+        // A member expects more peers, or has a sign of a cluster that it cannot join (`J11`).
+        if self.is_founding_forbidden(&cx.view) {
+            return false;
+        }
+        // The remaining waits apply only until this member knows its first group.
+        if cx.locks.term().is_some() {
+            return true;
+        }
+        // Too few members have met since this one restarted from disk.
+        if self.awaited_for_locks(&cx.view).is_some() {
+            return false;
+        }
+        if self.has_seen_majority() {
+            return true;
+        }
+        // Only `locks.presumeDeadAfterMs` lets a minority of the seeds continue (`L14`).
+        cx.view.join.is_synced && self.presumes_seeds_dead(cx)
+    }
+
+    /// The progress of the join and the results of the port checks, from which the locks decide whether to bootstrap
+    /// a group of voters.
+    fn join_progress(&self, cx: &Context<'_>) -> Joined {
+        let view = cx.view;
+        let View { member_table, seeds, .. } = view;
         let (joining_members, vacancy) = if cx.locks.needs_seed_check() {
             self.ports.summarize_results(
                 |seed| seeds.live_at(seed, member_table),
@@ -225,15 +267,14 @@ impl Forming {
         };
         // A lone member delays its readiness, because its seeds might still start. Locks need not wait for that if
         // all seeds were found closed after the join.
-        let is_alone = member_table.live_count() == 1
-            && seeds.are_resolved()
-            && matches!(vacancy, Vacancy::At(at) if at > self.bootstrap.joined_at());
+        let are_seeds_closed =
+            seeds.are_resolved() && matches!(vacancy, Vacancy::At(at) if at > self.bootstrap.joined_at());
+        let is_alone = member_table.live_count() == 1 && are_seeds_closed;
         let may_bootstrap = self.may_bootstrap(cx);
         let is_presumed = self.presumes_seeds_dead(cx) && !cx.locks.is_bootstrap_manual();
-        let needs_seeds = cx.locks.lacks_group()
-            && !is_presumed
-            && !view.config.locks.experiment_disables(LockRule::EverySeed)
-            && !view.config.locks.experiment_disables(LockRule::SavedVoters);
+        let is_rule_disabled = view.config.locks.experiment_disables(LockRule::EverySeed)
+            || view.config.locks.experiment_disables(LockRule::SavedVoters);
+        let needs_seeds = cx.locks.lacks_group() && !is_presumed && !is_rule_disabled;
         // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks wait for
         // those themselves before they bootstrap.
         let has_state = view.join.is_synced_or_matched && !view.join.is_held;
@@ -250,7 +291,7 @@ impl Forming {
             missing_voters_heard_at: self.missing_voters_heard_at(&view, cx.locks),
             vacancy,
             joining_members,
-            resumption: self.refresh_resumption(cx),
+            resumption: self.resumption(&view, cx.locks),
             must_resume: !is_presumed && self.must_resume(&view, cx.locks),
         }
     }

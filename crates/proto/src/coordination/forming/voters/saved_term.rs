@@ -124,10 +124,10 @@ impl SavedTerms {
 
     /// When [`Forming::share_saved_term`] is due. A search for a group exchanges the same reports.
     pub fn sharing_deadline(&self, locks: &Locks) -> Mono {
-        let is_sharing = self.sharing_rounds_left > 0
-            && self.newest.is_some()
-            && (locks.is_idle() || locks.awaits_operator());
-        if is_sharing { self.share_at } else { Mono::FAR }
+        if self.sharing_rounds_left == 0 || self.newest.is_none() {
+            return Mono::FAR;
+        }
+        if locks.is_idle() || locks.awaits_operator() { self.share_at } else { Mono::FAR }
     }
 
     pub fn voters(&self) -> BTreeSet<MemberId> {
@@ -166,11 +166,11 @@ impl SavedTerms {
     /// Whether the process `id` counts as exited: this member has its directory or its address, or has a report of its
     /// exit.
     pub fn has_exited(&self, view: &View<'_>, locks: &Locks, id: MemberId) -> bool {
-        self.predecessors.contains_key(&id)
-            || self.left.contains(&id)
-            || self.exited.contains(&id)
-            || locks.counts_as_exited(id)
-            || self.records.get(&id).is_some_and(|record| record.address == view.member_table.me().address())
+        let has_directory = self.predecessors.contains_key(&id);
+        let has_address =
+            self.records.get(&id).is_some_and(|record| record.address == view.member_table.me().address());
+        let has_report = self.left.contains(&id) || self.exited.contains(&id);
+        has_directory || has_address || has_report || locks.counts_as_exited(id)
     }
 
     fn report(&self, view: &View<'_>, locks: &Locks) -> SavedTerm {

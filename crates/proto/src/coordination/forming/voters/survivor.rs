@@ -46,11 +46,17 @@ impl Forming {
 
     /// Whether the quorum is lost, although the live members leave no room for a voter behind a partition.
     pub(super) fn are_all_back(&self, view: &View<'_>, locks: &Locks) -> bool {
+        let Some(term) = locks.term() else { return false };
+        if locks.can_decide() || locks.is_bootstrap_manual() {
+            return false;
+        }
         let is_accounted_for = |id: &MemberId| view.member_table.is_live(*id) || locks.counts_as_exited(*id);
-        locks.term().is_some_and(|term| !locks.can_decide() && term.voters.iter().all(is_accounted_for))
-            && !locks.is_bootstrap_manual()
-            && view.join.has_all_it_can_store
-            && (count_deployed(view) == Some(view.config.deployment_size)
-                || view.config.locks.experiment_disables(LockRule::NoRoom) && self.census(view).is_complete())
+        if !term.voters.iter().all(is_accounted_for) || !view.join.has_all_it_can_store {
+            return false;
+        }
+        if count_deployed(view) == Some(view.config.deployment_size) {
+            return true;
+        }
+        view.config.locks.experiment_disables(LockRule::NoRoom) && self.census(view).is_complete()
     }
 }

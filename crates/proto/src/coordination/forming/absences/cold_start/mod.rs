@@ -188,7 +188,8 @@ impl ColdStart {
         report: &SavedVoters,
         member_table: &MemberTable,
     ) {
-        if self.is_current() || report.base == 0 && self.saved.voters.is_none() {
+        let has_no_list = report.base == 0 && self.saved.voters.is_none();
+        if self.is_current() || has_no_list {
             return;
         }
         self.saved.adopt(VoterList { group: report.group, base: report.base, list: report.voters.clone() });
@@ -318,17 +319,9 @@ impl ColdStart {
             return Some(Contacts { unmerged: voter.copied().into_iter().collect(), asked: None });
         }
         if let Some(wait) = &mut self.wait {
-            // A member without storage may never have heard of the saved voters, and then cannot vouch. If it is a
-            // live voter of the saved group, the cluster has not restarted.
-            let continues = |term: &Term| {
-                self.saved.voters.as_ref().is_some_and(|voters| voters.group == term.group)
-                    && term
-                        .voters
-                        .iter()
-                        .any(|id| member_table.is_live(*id) && !has_storage(*id, member_table))
-            };
-            let has_updates =
-                wait.check(now, is_synced, &self.saved, member_table) || term.is_some_and(continues);
+            wait.update(now, is_synced, &self.saved, member_table);
+            let has_updates = wait.is_over(now, &self.saved, member_table)
+                || term.is_some_and(|term| self.saved.has_group_kept_running(term, member_table));
             if !is_synced || !has_updates {
                 return self.contacts(member_table);
             }
@@ -353,13 +346,13 @@ impl ColdStart {
         let named = voters.filter_map(|voter| member_table.by_name(&voter.name));
         let mut asked: Vec<MemberId> = named.map(|member| member.id()).collect();
         // In a large cluster, only voters poll each other, and the other members wait for a voucher.
-        if self.saved.is_voter(member_table) || member_table.live_count() <= SURVIVOR_FANOUT {
+        let is_voter = self.saved.is_voter(member_table);
+        if is_voter || member_table.live_count() <= SURVIVOR_FANOUT {
             asked.extend(wait.waiting_voters());
         }
-        if !wait.is_complete
-            && self.saved.is_voter(member_table)
-            && wait.survivors(&self.saved, member_table).next().is_some()
-        {
+        let lacks_survivor =
+            || !wait.is_complete && wait.survivors(&self.saved, member_table).next().is_some();
+        if is_voter && lacks_survivor() {
             let first = self.next_asked.checked_rem(member_table.live_count()).unwrap_or(0);
             self.next_asked = first + SURVIVOR_FANOUT;
             asked.extend((first..self.next_asked).filter_map(|index| member_table.live_at(index)));

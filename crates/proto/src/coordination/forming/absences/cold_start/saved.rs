@@ -71,10 +71,11 @@ impl Saved {
     }
 
     pub fn has_unsaved(&self, member_table: &MemberTable) -> bool {
-        self.voters.is_some()
-            && (self.written_voters != self.voters
-                || self.written_id != Some(member_table.my_id())
-                || self.has_new_survivors)
+        if self.voters.is_none() {
+            return false;
+        }
+        let has_new_id = self.written_id != Some(member_table.my_id());
+        has_new_id || self.has_new_survivors || self.written_voters != self.voters
     }
 
     pub fn save(&mut self, member_table: &MemberTable, writes: &mut Vec<Write>) {
@@ -115,6 +116,15 @@ impl Saved {
     /// Whether this member has the directory of a listed voter.
     pub fn is_voter(&self, member_table: &MemberTable) -> bool {
         self.listed().any(|voter| self.is_mine(voter.id, member_table))
+    }
+
+    /// Whether `term` is of the saved group and has a live voter without storage, so that the cluster has not
+    /// restarted. Such a member may never have heard of the saved voters, and then cannot vouch.
+    pub fn has_group_kept_running(&self, term: &Term, member_table: &MemberTable) -> bool {
+        if self.voters.as_ref().is_none_or(|voters| voters.group != term.group) {
+            return false;
+        }
+        term.voters.iter().any(|id| member_table.is_live(*id) && !has_storage(*id, member_table))
     }
 
     fn add_former_id(&mut self, id: MemberId) {

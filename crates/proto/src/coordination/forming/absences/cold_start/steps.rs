@@ -65,8 +65,10 @@ impl Forming {
     /// Whether atomic updates are blocked because a missing voter or its directory may have newer values. If so,
     /// this member neither completes the reads of its own updates nor responds to those of peers.
     pub fn blocks_updates(&self, view: &View<'_>) -> bool {
-        (self.missed.blocks_updates(view.member_table) || self.cold_start.blocks_updates(view.member_table))
-            && !view.config.locks.experiment_disables(LockRule::SavedVoters)
+        if view.config.locks.experiment_disables(LockRule::SavedVoters) {
+            return false;
+        }
+        self.missed.blocks_updates(view.member_table) || self.cold_start.blocks_updates(view.member_table)
     }
 
     /// Sends this member's saved voter list to a peer, unless neither member has storage. `is_request` asks the peer
@@ -125,7 +127,9 @@ impl Forming {
     /// Records that all live members have responded to the read phase of a local update.
     pub fn record_completed_read(&mut self, cx: &mut Context<'_>) {
         self.record_participation(&cx.view);
-        if cx.locks.term().is_some_and(|term| self.cold_start.record_update(term, cx.view.member_table)) {
+        let Some(term) = cx.locks.term() else { return };
+        let is_first = self.cold_start.record_update(term, cx.view.member_table);
+        if is_first {
             self.report_saved_voters_to_all(cx);
         }
     }

@@ -38,6 +38,12 @@ impl Source {
     fn new(now: Now, id: MemberId) -> Source {
         Source { id, reported: now.wall.second(), is_merged: false, awaits: Vec::new() }
     }
+
+    /// Whether the member's directory counts as returned: the member is live, or is no longer needed.
+    fn is_back(&self, member_table: &MemberTable) -> bool {
+        let is_finished = self.is_merged && self.awaits.is_empty();
+        is_finished || member_table.is_live(self.id)
+    }
 }
 
 #[derive(Default)]
@@ -111,11 +117,14 @@ impl Wait {
         member_table: &'a MemberTable,
     ) -> impl Iterator<Item = SavedVoter> + 'a {
         let is_open = move |id: MemberId| {
-            self.awaits_survivors(saved, member_table)
-                && !(self.returned.contains(&id)
-                    || self.given_up.contains(&id)
-                    || saved.is_listed(id)
-                    || saved.is_mine(id, member_table))
+            if !self.awaits_survivors(saved, member_table) {
+                return false;
+            }
+            if self.returned.contains(&id) || self.given_up.contains(&id) {
+                return false;
+            }
+            // A listed voter is awaited as a voter.
+            !saved.is_listed(id) && !saved.is_mine(id, member_table)
         };
         let linked = self.linked.iter().filter(move |(id, _)| !saved.survivors.contains_key(id));
         let open = saved.survivors.iter().chain(linked).filter(move |(id, _)| is_open(**id));
@@ -130,11 +139,7 @@ impl Wait {
     ) -> impl Iterator<Item = SavedVoter> + 'a {
         let of_voters = self.awaited_voters(saved, member_table).flat_map(move |voter| {
             match self.successors.get(&voter.id) {
-                Some(source)
-                    if member_table.is_live(source.id) || source.is_merged && source.awaits.is_empty() =>
-                {
-                    source.awaits.as_slice()
-                }
+                Some(source) if source.is_back(member_table) => source.awaits.as_slice(),
                 _ => std::slice::from_ref(voter),
             }
         });
@@ -183,31 +188,33 @@ impl Wait {
             self.absent(saved, member_table).next().is_none()
                 && self.sources(saved, member_table).all(|source| source.is_merged)
         };
-        match self.voucher(member_table) {
-            Some(voucher) => {
-                voucher.is_merged
-                    || !self.is_synced_alone
-                    || saved.listed().next().is_some() && has_directories()
-            }
-            None => has_directories(),
+        let Some(voucher) = self.voucher(member_table) else { return has_directories() };
+        // A member that becomes synced beside a voucher copies a current state.
+        if voucher.is_merged || !self.is_synced_alone {
+            return true;
         }
+        saved.listed().next().is_some() && has_directories()
     }
 
     /// Whether updates must wait. They also wait for the merge, because they would otherwise stop again when
     /// one of the returned members leaves.
     pub fn blocks_updates(&self, saved: &Saved, member_table: &MemberTable) -> bool {
+        if self.missing(saved, member_table).next().is_some() {
+            return true;
+        }
+        // No directory is missing. Only a restarted member waits for the merge, and only for `MERGE_HOLD`.
+        if self.is_running || self.is_merge_slow {
+            return false;
+        }
         // A member that restarts beside running members does not hold up their updates.
         let kept_running = |voucher: &Source| {
             let started = member_table.profile(voucher.id).map_or(0, |profile| profile.generation.0);
             saved.previous.as_ref().is_none_or(|previous| started < previous.seen.0)
         };
-        let may_run = || {
-            self.is_merge_slow
-                || self.is_running
-                || self.voucher(member_table).is_some_and(kept_running)
-                || self.has_merged(saved, member_table)
-        };
-        self.missing(saved, member_table).next().is_some() || !may_run()
+        if self.voucher(member_table).is_some_and(kept_running) {
+            return false;
+        }
+        !self.has_merged(saved, member_table)
     }
 
     /// Records that `from` has the directory of the processes `ids`, and names these survivors. Its voter list
@@ -238,8 +245,12 @@ impl Wait {
         }
         for id in ids {
             let is_survivor = saved.survivors.contains_key(id) || self.linked.contains_key(id);
+            if !is_survivor {
+                continue;
+            }
+            let is_new = self.returned.insert(*id);
             // A voter waits for its survivors itself.
-            if is_survivor && self.returned.insert(*id) && !is_from_voter {
+            if is_new && !is_from_voter {
                 self.linked.extend(survivors.iter().map(|member| (member.id, Arc::clone(&member.name))));
             }
         }
@@ -269,15 +280,19 @@ impl Wait {
         }
     }
 
-    /// Advances the timers. Returns whether this member can now assume that it has all confirmed updates, once
-    /// it is synced.
-    pub fn check(&mut self, now: Mono, is_synced: bool, saved: &Saved, member_table: &MemberTable) -> bool {
+    /// Advances the timers.
+    pub fn update(&mut self, now: Mono, is_synced: bool, saved: &Saved, member_table: &MemberTable) {
         self.is_synced_alone |= is_synced && self.voucher(member_table).is_none();
         let is_complete = self.missing(saved, member_table).next().is_none();
         if self.is_complete != is_complete {
             (self.is_complete, self.since) = (is_complete, now);
         }
         self.is_merge_slow = is_complete && self.since + MERGE_HOLD <= now;
-        self.has_merged(saved, member_table) || is_complete && self.since + ENTRY_MATCH_TIMEOUT <= now
+    }
+
+    /// Whether this member can assume that it has all confirmed updates, once it is synced. Call [`Wait::update`] first.
+    pub fn is_over(&self, now: Mono, saved: &Saved, member_table: &MemberTable) -> bool {
+        let has_timed_out = self.is_complete && self.since + ENTRY_MATCH_TIMEOUT <= now;
+        has_timed_out || self.has_merged(saved, member_table)
     }
 }

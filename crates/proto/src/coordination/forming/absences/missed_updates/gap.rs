@@ -132,19 +132,28 @@ impl Gap {
     /// Records what the header of a peer's datagram says. Before the `term` changes, a quorum is better evidence,
     /// because the peer may not have noticed its own absence.
     pub fn record_sender(&mut self, id: MemberId, is_up_to_date: bool, is_partial: bool, term: &Term) {
-        let earlier = &self.absence.term;
-        let is_later_voter = self.has_later_term && earlier.voters.contains(&id)
-            || term.group == earlier.group && term != earlier && term.voters.contains(&id);
-        if is_up_to_date && is_later_voter {
+        if is_up_to_date && self.is_later_voter(id, term) {
             self.later_voters.insert(id, !is_partial);
         } else {
             self.later_voters.remove(&id);
         }
-        let is_outdated =
-            |report: &GapReport| !report.is_stale && !is_up_to_date || report.is_partial != is_partial;
+        let is_outdated = |report: &GapReport| {
+            let has_fallen_behind = !report.is_stale && !is_up_to_date;
+            has_fallen_behind || report.is_partial != is_partial
+        };
         if self.reports.get(&id).is_some_and(is_outdated) {
             self.reports.remove(&id);
         }
+    }
+
+    /// Whether `id` votes in a term after the one in which the gap began. `term` is the current one.
+    fn is_later_voter(&self, id: MemberId, term: &Term) -> bool {
+        let earlier = &self.absence.term;
+        if self.has_later_term && earlier.voters.contains(&id) {
+            return true;
+        }
+        let has_term_changed = term.group == earlier.group && term != earlier;
+        has_term_changed && term.voters.contains(&id)
     }
 
     pub fn record_report(&mut self, from: MemberId, report: GapReport) {
@@ -156,25 +165,34 @@ impl Gap {
 
     /// Whether the sender of `report` has the missed updates, except those that alive members have.
     fn vouches(&self, report: &GapReport, member_table: &MemberTable) -> bool {
-        report.term.as_ref().is_some_and(|term| {
-            term.group == self.absence.term.group
-                && self.first_term().is_none_or(|first| first.number < term.number)
-                && (!report.is_stale || term.is_quorum(&BTreeSet::new(), |id| member_table.is_alive(id)))
-        })
+        let Some(term) = &report.term else { return false };
+        if term.group != self.absence.term.group {
+            return false;
+        }
+        // The sender may have missed the same updates.
+        if self.first_term().is_some_and(|first| term.number <= first.number) {
+            return false;
+        }
+        !report.is_stale || term.is_quorum(&BTreeSet::new(), |id| member_table.is_alive(id))
     }
 
     /// Whether the entries of the sender of `report` close the gap, or reduce it to that sender's own. A full peer
     /// can only tell a new member in which term the inherited gap began.
     fn is_narrowed_by(&self, report: &GapReport, member_table: &MemberTable) -> bool {
-        self.vouches(report, member_table) && (!report.is_partial || report.is_stale && self.has_later_term)
+        if !self.vouches(report, member_table) {
+            return false;
+        }
+        let names_first_term = report.is_stale && self.has_later_term;
+        !report.is_partial || names_first_term
     }
 
     fn has_voucher(&self, member_table: &MemberTable) -> bool {
-        self.later_voters.keys().any(|id| member_table.is_alive(*id))
-            || self
-                .reports
-                .iter()
-                .any(|(id, report)| member_table.is_alive(*id) && self.vouches(report, member_table))
+        if self.later_voters.keys().any(|id| member_table.is_alive(*id)) {
+            return true;
+        }
+        self.reports
+            .iter()
+            .any(|(id, report)| member_table.is_alive(*id) && self.vouches(report, member_table))
     }
 
     /// See [`MissedUpdates::needs_voucher`](super::MissedUpdates::needs_voucher).
@@ -184,8 +202,10 @@ impl Gap {
 
     /// Whether a copy of the entries of `peer` would bring this member closer to having all updates.
     pub fn gains_from(&self, peer: MemberId, report: &GapReport, member_table: &MemberTable) -> bool {
-        self.is_narrowed_by(report, member_table)
-            || !self.has_later_term && self.absence.outstanding(member_table).any(|id| id == peer)
+        if self.is_narrowed_by(report, member_table) {
+            return true;
+        }
+        !self.has_later_term && self.absence.outstanding(member_table).any(|id| id == peer)
     }
 
     /// Records that this member has all entries that `peer` had after the absence, when its `report` held. Returns
@@ -212,10 +232,15 @@ impl Gap {
         settled: Second,
         member_table: &MemberTable,
     ) -> bool {
+        if !self.absence.precedes(now, settled) {
+            return false;
+        }
         // A header does not say whether its sender waits for directories itself.
-        let is_complete = self.later_voters.get(&peer) == Some(&true) && !self.may_need_directories();
+        if self.later_voters.get(&peer) == Some(&true) && !self.may_need_directories() {
+            return true;
+        }
         let report = self.reports.get(&peer).cloned().unwrap_or_default();
-        self.absence.precedes(now, settled) && (is_complete || self.record_copy(peer, &report, member_table))
+        self.record_copy(peer, &report, member_table)
     }
 
     /// The members to compare entries with, after a match with any peer in the snapshot `settled`. Asking earlier
@@ -255,7 +280,10 @@ impl Gap {
     }
 
     fn needs_directories(&self, member_table: &MemberTable) -> bool {
-        self.may_need_directories() && (self.has_later_term || !self.absence.is_covered(member_table))
+        if !self.may_need_directories() {
+            return false;
+        }
+        self.has_later_term || !self.absence.is_covered(member_table)
     }
 
     /// Once only directories may have the missed updates, returns the voters that an operator has given up.
@@ -289,39 +317,55 @@ impl Gap {
         (!self.awaited.is_empty()).then_some((&self.awaited, self.unblocked_at))
     }
 
+    /// Whether this member relies on the voters of the current `term` instead of those from its absence. A non-voter
+    /// does not wait for replaced voters. If a current voter is stale, that voter blocks updates.
+    fn relies_on_current_voters(&self, term: &Term, member_table: &MemberTable) -> bool {
+        if term.group != self.absence.term.group || term.voters.contains(&member_table.my_id()) {
+            return false;
+        }
+        !self.absence.is_covered_by(|id| member_table.is_alive(id) || term.voters.contains(&id))
+    }
+
+    /// Whether the voter `id` from the absence is unreachable, but can still supply the updates in `term`.
+    fn is_worth_awaiting(&self, id: MemberId, term: &Term, view: &GapView<'_>) -> bool {
+        if view.member_table.is_alive(id) {
+            return false;
+        }
+        // It is only suspect.
+        if view.member_table.is_live(id) {
+            return true;
+        }
+        term.group == self.absence.term.group && (view.may_return)(id)
+    }
+
+    /// Whether updates could run in `term`, and this member has no voter or directory left to wait for.
+    fn has_nothing_to_await(&self, term: &Term, member_table: &MemberTable) -> bool {
+        if !self.awaited.is_empty() || self.may_need_directories() {
+            return false;
+        }
+        term.is_quorum(&BTreeSet::new(), |id| member_table.is_live(id))
+    }
+
     /// Checks whether updates can run in the current term, and whether the missed updates may be lost.
     pub fn check(&mut self, now: Mono, view: &GapView<'_>) {
-        let GapView { member_table, may_return, search_time, .. } = *view;
+        let GapView { member_table, search_time, .. } = *view;
         let term = &view.term.unwrap_or(&self.absence.term).clone();
-        let is_same_group = term.group == self.absence.term.group;
-        // A non-voter does not wait for replaced voters. If a current voter is stale, that voter blocks updates.
-        let still_votes = |id| term.voters.contains(&id);
-        if is_same_group
-            && !still_votes(member_table.my_id())
-            && !self.absence.is_covered_by(|id| member_table.is_alive(id) || still_votes(id))
-        {
+        if self.relies_on_current_voters(term, member_table) {
             self.absence.replace_term(term);
             self.has_later_term = true;
         }
-        self.later_voters.retain(|id, _| still_votes(*id) || self.absence.term.voters.contains(id));
+        self.later_voters.retain(|id, _| term.voters.contains(id) || self.absence.term.voters.contains(id));
         self.reports.retain(|id, _| member_table.is_live(*id));
         // A suspect does not count, because a round that this member answers now may finish after its death.
         let is_reachable =
             self.absence.is_covered_by(|id| member_table.is_alive(id)) || self.has_voucher(member_table);
         let is_exposed = !is_reachable && self.absence.term != *term;
-        let is_awaited = |id: &MemberId| {
-            is_exposed
-                && !member_table.is_alive(*id)
-                && (member_table.is_live(*id) || is_same_group && may_return(*id))
-        };
+        let is_awaited = |id: &MemberId| is_exposed && self.is_worth_awaiting(*id, term, view);
         self.awaited = self.absence.outstanding(member_table).filter(is_awaited).collect();
         if self.awaited.is_empty() {
             self.unblocked_at = now;
         }
-        let is_missing = is_exposed
-            && self.awaited.is_empty()
-            && !self.may_need_directories()
-            && term.is_quorum(&BTreeSet::new(), |id| member_table.is_live(id));
+        let is_missing = is_exposed && self.has_nothing_to_await(term, member_table);
         self.supply = match self.supply {
             _ if is_reachable => Supply::Reachable,
             _ if !is_missing => Supply::Unreachable,
@@ -335,7 +379,8 @@ impl Gap {
         if self.is_lost() {
             (self.has_later_term, self.directories) = (false, Directories::None);
         }
-        let polls = is_exposed && !self.is_lost() || self.needs_voucher(member_table);
+        let is_searching = is_exposed && !self.is_lost();
+        let polls = is_searching || self.needs_voucher(member_table);
         self.poll_at = polls.then(|| self.poll_at.unwrap_or(now));
     }
 

@@ -61,9 +61,12 @@ impl MissedUpdates {
     /// Whether a gap has opened or grown since locks last began to wait for the missed writes. A coordinator that has
     /// kept its role up to `term` has granted every lock itself, so its gap does not count.
     pub fn has_new_gap(&self, me: MemberId, term: &Term) -> bool {
+        let Some(gap) = &self.gap else { return false };
+        if self.gap_awaited_by_locks == self.gap_number {
+            return false;
+        }
         let has_kept_role = |first: &Term| first.coordinator == me && term.coordinator == me;
-        self.gap_awaited_by_locks != self.gap_number
-            && self.gap.as_ref().is_some_and(|gap| !gap.first_term().is_some_and(has_kept_role))
+        !gap.first_term().is_some_and(has_kept_role)
     }
 
     /// Whether voters that could continue without this member are suspect or dead.

@@ -8,6 +8,7 @@ use hearsay_locks::types::Term;
 use super::gap::{Cause, GapView};
 use crate::coordination::forming::absences::cold_start::has_storage;
 use crate::coordination::forming::{Context, Forming};
+use crate::shared::config::Config;
 use crate::shared::member::{Incarnation, Liveness, MemberId};
 use crate::shared::member_table::MemberTable;
 use crate::shared::moment::Moment;
@@ -17,6 +18,21 @@ use crate::time::{Now, Second};
 const VOUCHER_SEARCH_TIME: Duration = Duration::from_secs(1);
 /// Locks need no wait after a shorter pause or silence, because grants list the writes of twice this time (`L35`).
 const BRIEF_ABSENCE_MAX: Duration = Duration::from_millis(7_500);
+
+/// Whether peers may have declared a member dead that was paused for `pause`, or has heard no peer for `silence`.
+fn may_count_as_dead(Config { detector, .. }: &Config, pause: Duration, silence: Duration) -> bool {
+    pause >= detector.patience || silence >= detector.patience.max(detector.beat_period * 3 / 2)
+}
+
+/// Whether the member `id` is listed as dead, but may still be running.
+fn may_return(cx: &Context<'_>, id: MemberId) -> bool {
+    let member_table = cx.view.member_table;
+    if member_table.liveness(id) != Some(Liveness::Dead) || cx.locks.counts_as_exited(id) {
+        return false;
+    }
+    let after = cx.view.config.locks.presume_dead_after.map(Duration::from_micros);
+    member_table.presumable_from(id).zip(after).is_none_or(|(from, after)| cx.now.mono < from + after)
+}
 
 impl Forming {
     /// Whether the voters for which `is_away` holds could confirm updates on their own.
@@ -49,13 +65,15 @@ impl Forming {
     /// Checks whether this member has been paused or has heard no peer for long enough to be declared dead. It
     /// cannot rely on being told, because the members that declared it dead may have exited.
     pub fn detect_absence(&mut self, cx: &mut Context<'_>, pause: Duration, silence: Duration) {
-        let detector = &cx.view.config.detector;
-        if pause >= detector.patience || silence >= detector.patience.max(detector.beat_period * 3 / 2) {
-            let had_no_new_gap = self.missed.gap_awaited_by_locks == self.missed.gap_number;
-            self.record_absence(cx);
-            if had_no_new_gap && pause.max(silence) < BRIEF_ABSENCE_MAX {
-                self.record_lock_wait();
-            }
+        if !may_count_as_dead(cx.view.config, pause, silence) {
+            return;
+        }
+        // A brief absence adds no wait for locks, but must not cancel the wait for an earlier gap.
+        let has_awaited_all_gaps = self.missed.gap_awaited_by_locks == self.missed.gap_number;
+        let is_brief = pause.max(silence) < BRIEF_ABSENCE_MAX;
+        self.record_absence(cx);
+        if is_brief && has_awaited_all_gaps {
+            self.record_lock_wait();
         }
     }
 
@@ -79,13 +97,7 @@ impl Forming {
     /// Checks whether this member has caught up, must search for a voucher, or has lost updates.
     pub(in crate::coordination::forming) fn check_gap(&mut self, cx: &mut Context<'_>) {
         let (now, member_table, term) = (cx.now, cx.view.member_table, cx.locks.term());
-        let may_return = |id| {
-            let after = cx.view.config.locks.presume_dead_after.map(Duration::from_micros);
-            let presumed_at = member_table.presumable_from(id).zip(after).map(|(from, after)| from + after);
-            member_table.liveness(id) == Some(Liveness::Dead)
-                && !cx.locks.counts_as_exited(id)
-                && presumed_at.is_none_or(|at| now.mono < at)
-        };
+        let may_return = |id| may_return(cx, id);
         let search_time = cx.view.observed.farthest_round_trip().timeout(VOUCHER_SEARCH_TIME, 4);
         self.missed.check(now.mono, &GapView { member_table, term, may_return: &may_return, search_time });
         self.poll_for_voucher(cx);

@@ -107,7 +107,8 @@ impl Census {
     /// members. If no seed can be running, a synced member is all that is left of its cluster.
     pub fn has_majority(&self, is_synced: bool) -> bool {
         let missing = self.missing().len();
-        self.reached() > missing || missing == 0 && is_synced
+        let is_all_that_is_left = missing == 0 && is_synced;
+        self.reached() > missing || is_all_that_is_left
     }
 
     /// The threshold of the readiness probe: there is evidence for every other seed that it does not run.

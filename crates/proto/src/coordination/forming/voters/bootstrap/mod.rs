@@ -76,10 +76,12 @@ impl BootstrapPolicy {
     /// Records that a lookup returned new addresses, so that conclusions from the earlier list no longer
     /// hold. A member that is still starting, or has never had an address to try, also restarts its waits.
     pub fn record_new_seeds(&mut self, at: Time, is_synced: bool) {
-        self.has_met_cluster |=
-            self.has_seen_majority && self.joined_at > 0 && at >= self.joined_at + ESTABLISHED_AGE;
+        let has_joined = self.joined_at > 0;
+        let has_list_lasted = has_joined && at >= self.joined_at + ESTABLISHED_AGE;
+        self.has_met_cluster |= self.has_seen_majority && has_list_lasted;
         self.has_seen_majority = false;
-        if (!is_synced || self.is_unlisted) && self.joined_at > 0 {
+        let is_starting = !is_synced || self.is_unlisted;
+        if has_joined && is_starting {
             (self.joined_at, self.has_met) = (at, false);
         }
     }
@@ -154,8 +156,10 @@ impl BootstrapPolicy {
     pub fn record_search(&mut self, at: Time, census: &Census, refused_at: Option<Time>, config: &Config) {
         let has_joined = self.joined_at > 0;
         let has_checked = refused_at.is_none_or(|refused_at| has_joined && refused_at > self.joined_at);
-        self.has_met |= has_checked && !census.has(SeedState::Unresolved)
-            || has_joined && at >= self.joined_at + config.seed_discovery_timeout.as_micros() as Time;
+        let has_found_all = has_checked && !census.has(SeedState::Unresolved);
+        let timeout = config.seed_discovery_timeout.as_micros() as Time;
+        let has_timed_out = || has_joined && at >= self.joined_at + timeout;
+        self.has_met |= has_found_all || has_timed_out();
     }
 
     /// Whether the waits before the first claim are over.
@@ -166,7 +170,8 @@ impl BootstrapPolicy {
     /// Updates [`BootstrapPolicy::may_claim`]. A sole seed does not wait for calls, so that a development
     /// process can claim immediately.
     pub fn record_claim_waits(&mut self, census: &Census, awaits_calls: bool, awaits_disks: bool) {
-        let is_waiting = awaits_disks || awaits_calls && census.has_several_seeds();
+        let needs_calls = awaits_calls && census.has_several_seeds();
+        let is_waiting = awaits_disks || needs_calls;
         self.may_claim |= self.has_met && !is_waiting;
     }
 }

@@ -132,7 +132,9 @@ impl InstanceFacts {
 /// so this holds only for seeds on this member's own machine. `is_interface` is true if a local network
 /// interface has the seed's IP address.
 pub fn is_port_refusal_trusted(seed: SocketAddr, me: &Profile, is_interface: bool) -> bool {
-    is_interface || seed.ip().is_loopback() || seed.ip() == me.address.ip() && !me.is_forwarded()
+    // The address that a forwarded member advertises is that of a gateway.
+    let is_own_ip = seed.ip() == me.address.ip() && !me.is_forwarded();
+    is_own_ip || is_interface || seed.ip().is_loopback()
 }
 
 /// What the exit detector tracks about the process of another member that supports locks.
@@ -275,10 +277,10 @@ impl ExitDetector {
         // Normally a second member must confirm an exit. That cannot happen once a newer process has taken
         // the name, because the old process can no longer be suspected.
         let is_one_witness_enough = liveness.is_none() && !witnesses.is_connected;
+        let has_one_witness = is_one_witness_enough && instance.is_some_and(|instance| instance.has_witness);
         let facts = InstanceFacts {
             liveness,
-            is_witnessed: witnesses.saw_exit
-                || is_one_witness_enough && instance.is_some_and(|i| i.has_witness),
+            is_witnessed: witnesses.saw_exit || has_one_witness,
             is_forwarded: instance.is_some_and(|instance| instance.is_forwarded),
             displaced_at: displaced_at.filter(|_| !self.expiring.contains_key(&id)),
         };
@@ -305,7 +307,8 @@ impl ExitDetector {
         // A new address or a higher incarnation number shows that the process was still running after another
         // one seemed to take its address.
         let has_run_since = before.is_some_and(|instance| {
-            instance.address != address || instance.displaced_at.is_some() && known < Some(incarnation)
+            let has_refuted = instance.displaced_at.is_some() && known < Some(incarnation);
+            instance.address != address || has_refuted
         });
         let is_back = liveness.is_live() && before.is_some_and(|instance| !instance.is_live);
         let instance = Instance {

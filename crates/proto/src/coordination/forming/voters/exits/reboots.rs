@@ -29,7 +29,8 @@ impl ExitDetector {
 
     /// The ports are checked only while the quorum is missing.
     pub(super) fn port_checks_at(&self, locks: &Locks) -> Time {
-        let is_needed = !self.rebooted.is_empty() && locks.term().is_some() && !locks.can_decide();
+        let has_lost_quorum = || locks.term().is_some() && !locks.can_decide();
+        let is_needed = !self.rebooted.is_empty() && has_lost_quorum();
         if is_needed { self.ports_checked_at + IDLE_CHECK_INTERVAL } else { Time::MAX }
     }
 
@@ -40,9 +41,13 @@ impl ExitDetector {
             let ports = (SocketAddr::new(taken.ip(), 0), MemberId(0))
                 ..(SocketAddr::new(taken.ip(), u16::MAX), MemberId(u64::MAX));
             self.by_address.range(ports).copied().filter(move |(_, id)| {
-                let is_open = |i: &super::Instance| !i.is_live && !i.is_forwarded && i.displaced_at.is_none();
-                self.instances.get(id).is_some_and(|i| is_open(i) && Some(i.generation) < newest)
-                    && !locks.counts_as_exited(*id)
+                let Some(instance) = self.instances.get(id) else { return false };
+                // Closed ports say nothing about a process behind a proxy.
+                if instance.is_live || instance.is_forwarded {
+                    return false;
+                }
+                let is_accounted_for = instance.displaced_at.is_some() || locks.counts_as_exited(*id);
+                !is_accounted_for && Some(instance.generation) < newest
             })
         })
     }

@@ -84,6 +84,16 @@ struct Forced {
     is_announced: bool,
 }
 
+impl Forced {
+    /// Whether an earlier call has left the announcement unfinished, and `call` can finish it among the members of `view`.
+    fn is_interrupted(&self, now: Mono, call: RecoveryCall, view: u64) -> bool {
+        if self.is_announced || self.view != view {
+            return false;
+        }
+        self.at < call.since && now < self.at + RESUME_TIMEOUT
+    }
+}
+
 /// A confirmed call's check that the lost processes do not answer. After a partition has healed, they stay
 /// listed as dead for a while.
 #[cfg_attr(feature = "explore", derive(Clone))]
@@ -159,10 +169,8 @@ impl Recovery {
     ) -> (RecoveryStatus, Option<RecoveryAction>) {
         self.polled_at.retain(|id, _| peers.contains(id));
         self.reports.retain(|id, _| peers.contains(id));
-        let is_interrupted = |f: &&mut Forced| {
-            !f.is_announced && f.view == own.view && f.at < call.since && now < f.at + RESUME_TIMEOUT
-        };
-        if let Some(forced) = self.forced.as_mut().filter(is_interrupted) {
+        if let Some(forced) = self.forced.as_mut().filter(|forced| forced.is_interrupted(now, call, own.view))
+        {
             if call.confirmed != Some(forced.plan.id) {
                 return (RecoveryStatus::Unconfirmed(forced.plan.clone()), None);
             }
@@ -202,13 +210,7 @@ impl Recovery {
             let to = self.take_due(now, peers.iter().copied());
             return (RecoveryStatus::Polling(awaited), Some(RecoveryAction::Poll { to, forced: None }));
         }
-        let is_any_synced = reports.values().any(|r| r.is_synced);
-        let is_starting =
-            known.is_empty() && plan.lost.is_empty() && reports.values().all(|r| !r.lacks_seeds);
-        if is_starting
-            || known.iter().any(|term| has_quorum(term, &reports))
-            || reports.values().filter(|r| r.is_synced == is_any_synced).all(|r| r.can_bootstrap)
-        {
+        if !needs_recovery(&reports, &known, &plan) {
             return (RecoveryStatus::NotNeeded, None);
         }
         if call.confirmed != Some(plan.id) {
@@ -219,8 +221,7 @@ impl Recovery {
             return (RecoveryStatus::Polling(answered), Some(RecoveryAction::Poll { to, forced: None }));
         }
         let base = reports.values().map(|report| report.token_floor).max().unwrap_or(0);
-        let may_vote = reports.iter().filter(|(id, report)| **id != me && report.is_synced == is_any_synced);
-        let candidates = may_vote.map(|(id, _)| *id).collect();
+        let candidates = eligible_voters(&reports).map(|(id, _)| id).filter(|id| *id != me).collect();
         let status = RecoveryStatus::Announcing(peers.iter().copied().collect());
         (status, Some(RecoveryAction::Force { plan, known, base, candidates }))
     }
@@ -293,6 +294,28 @@ fn has_quorum(term: &Term, reports: &Reports<'_>) -> bool {
         !report.is_blocked && report.term.as_ref().is_none_or(|known| known.group == term.group)
     };
     term.is_quorum(&BTreeSet::new(), |id| reports.get(&id).is_some_and(votes))
+}
+
+/// The members that may vote in a forced term: the synced ones, or all if none is synced.
+fn eligible_voters<'a>(reports: &'a Reports<'_>) -> impl Iterator<Item = (MemberId, &'a QuorumReport)> {
+    let is_any_synced = reports.values().any(|report| report.is_synced);
+    reports
+        .iter()
+        .filter(move |(_, report)| report.is_synced == is_any_synced)
+        .map(|(id, report)| (*id, *report))
+}
+
+/// Whether the members that sent `reports` can get a quorum only from an operator.
+fn needs_recovery(reports: &Reports<'_>, known: &[Term], plan: &RecoveryPlan) -> bool {
+    // A new cluster that has all its seeds is about to bootstrap.
+    let is_new = known.is_empty() && plan.lost.is_empty();
+    if is_new && reports.values().all(|report| !report.lacks_seeds) {
+        return false;
+    }
+    if known.iter().any(|term| has_quorum(term, reports)) {
+        return false;
+    }
+    !eligible_voters(reports).all(|(_, report)| report.can_bootstrap)
 }
 
 /// Merges the reports, because a member has no record of processes that were lost before it joined.

@@ -3,6 +3,7 @@
 //!
 //! Members without a group gossip this table, so that each of them can name the missing voters.
 
+mod experiments;
 mod steps;
 
 use std::collections::BTreeMap;
@@ -190,9 +191,11 @@ impl LastVoters {
     fn resumption(&self, has_storage: bool, member_table: &MemberTable) -> Option<Resumption> {
         let me = member_table.my_id();
         let awaited = || self.voters.values().filter(|entry| entry.is_awaited());
+        if !self.are_all_back(member_table) {
+            return None;
+        }
         let holds_directory = has_storage && awaited().any(|entry| entry.holder == Some(me));
-        let awaits_none = awaited().next().is_none();
-        if !self.are_all_back(member_table) || !holds_directory && !awaits_none {
+        if !holds_directory && awaited().next().is_some() {
             return None;
         }
         let holders = awaited().filter_map(|entry| Some((entry.holder?, entry.confirmed_for)));

@@ -1,6 +1,5 @@
 //! Feeds [`LastVoters`](super::LastVoters), and exchanges it with peers.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use hearsay_base::Backoff;
@@ -31,6 +30,10 @@ fn needs_directories(view: &View<'_>, locks: &Locks) -> bool {
     uses_directories(view, locks) && locks.lacks_group()
 }
 
+fn may_resume(view: &View<'_>, locks: &Locks) -> bool {
+    needs_directories(view, locks) && !view.is_leaving
+}
+
 /// Tells the locks whether the peer `id` has manual bootstrap, and a storage directory.
 pub(in crate::coordination::forming) fn report_bootstrap_mode(cx: &mut Context<'_>, id: MemberId) {
     let member_table = cx.view.member_table;
@@ -47,7 +50,7 @@ impl Forming {
     fn knows_last_voters(&self, locks: &Locks) -> bool {
         let knows_term = locks.term().is_some() || self.saved_term.newest().is_some();
         let knows_directory = locks.has_storage() || locks.knows_voter_directory();
-        knows_directory && knows_term || !self.last_voters.voters.is_empty()
+        !self.last_voters.voters.is_empty() || (knows_term && knows_directory)
     }
 
     /// Adds this member's own terms and directory to the table.
@@ -74,12 +77,14 @@ impl Forming {
     /// Whether the last voter `id` had no directory, and has exited. Every seed must then agree to the next group, as
     /// in a cluster without storage (`L31`). Manual bootstrap never relies on the seeds.
     fn may_waive(&self, cx: &Context<'_>, id: MemberId) -> bool {
+        if cx.locks.is_bootstrap_manual() || !cx.locks.is_diskless(id) {
+            return false;
+        }
+        if cx.view.member_table.is_live(id) {
+            return false;
+        }
         let is_replaced = |record: ProcessRecord| self.exits.has_live_member_at(record.address);
-        cx.locks.is_diskless(id)
-            && !cx.locks.is_bootstrap_manual()
-            && !cx.view.member_table.is_live(id)
-            && (self.saved_term.has_exited(&cx.view, cx.locks, id)
-                || self.record_of(id).is_some_and(is_replaced))
+        self.saved_term.has_exited(&cx.view, cx.locks, id) || self.record_of(id).is_some_and(is_replaced)
     }
 
     /// Checks the ports of the missing voters on this machine. Only another member may know which had no directory.
@@ -95,8 +100,10 @@ impl Forming {
 
     /// Whether the next group needs every seed: there are no last voters, or one of them had no directory.
     pub fn needs_all_seeds(&self, view: &View<'_>, locks: &Locks) -> bool {
-        !locks.is_bootstrap_manual()
-            && (!self.are_directories_back(view, locks) || self.last_voters.has_waived_voter())
+        if locks.is_bootstrap_manual() {
+            return false;
+        }
+        !self.are_directories_back(view, locks) || self.last_voters.has_waived_voter()
     }
 
     /// The last voters whose directories locks wait for.
@@ -112,10 +119,11 @@ impl Forming {
     /// Whether any other bootstrap could create a group beside that of the last voters, or beside the one that their
     /// directories resume.
     pub fn must_resume(&self, view: &View<'_>, locks: &Locks) -> bool {
-        needs_directories(view, locks)
-            && !view.config.locks.experiment_disables(LockRule::MustResume)
-            && !view.config.locks.experiment_disables(LockRule::SavedVoters)
-            && self.last_voters.can_hide_group(view.member_table)
+        let is_disabled = |rule| view.config.locks.experiment_disables(rule);
+        if is_disabled(LockRule::MustResume) || is_disabled(LockRule::SavedVoters) {
+            return false;
+        }
+        needs_directories(view, locks) && self.last_voters.can_hide_group(view.member_table)
     }
 
     /// Whether no member has arrived and no directory has returned for about two seconds.
@@ -123,17 +131,23 @@ impl Forming {
         self.last_voters.quiet_polls >= SETTLED_POLLS
     }
 
-    /// Updates the table with this member's own terms. Returns the [`Resumption`], if this member may start the next
-    /// group without an operator.
-    pub(in crate::coordination::forming) fn refresh_resumption(
-        &mut self,
-        cx: &Context<'_>,
+    /// Updates the table that [`Forming::resumption`] reads.
+    pub(in crate::coordination::forming) fn prepare_resumption(&mut self, cx: &Context<'_>) {
+        if may_resume(&cx.view, cx.locks) {
+            self.refresh_last_voters(cx);
+        }
+    }
+
+    /// The [`Resumption`], if this member may start the next group without an operator.
+    pub(in crate::coordination::forming) fn resumption(
+        &self,
+        view: &View<'_>,
+        locks: &Locks,
     ) -> Option<Resumption> {
-        if !needs_directories(&cx.view, cx.locks) || cx.view.is_leaving {
+        if !may_resume(view, locks) {
             return None;
         }
-        self.refresh_last_voters(cx);
-        self.last_voters.resumption(cx.locks.has_storage(), cx.view.member_table)
+        self.last_voters.resumption(locks.has_storage(), view.member_table)
     }
 
     /// Records that an operator has given up the process `id`, unless this member still reaches it.
@@ -160,8 +174,8 @@ impl Forming {
         self.last_voters.polled_at = cx.now.mono;
         self.last_voters.quiet_polls = self.last_voters.quiet_polls.saturating_add(1);
         self.try_weak_evidence(cx);
-        let resumption = self.refresh_resumption(cx);
-        if resumption.is_some() {
+        self.prepare_resumption(cx);
+        if self.resumption(&cx.view, cx.locks).is_some() {
             // Seeds that turn out to be stopped do not count, which may give this member its majority.
             cx.locks.request_seed_check(cx.at());
         }
@@ -192,7 +206,8 @@ impl Forming {
 
     /// Tells a member that is about to learn the term that its voters have directories. It may never meet them.
     pub(in crate::coordination::forming) fn introduce_directories(&self, cx: &mut Context<'_>, to: MemberId) {
-        if cx.locks.knows_voter_directory() && cx.locks.term().is_some() && !cx.locks.can_decide() {
+        let has_lost_quorum = || cx.locks.term().is_some() && !cx.locks.can_decide();
+        if cx.locks.knows_voter_directory() && has_lost_quorum() {
             let report = Box::new(LastVoters::default().report(Report::Reply));
             cx.actions.push(Action::Send { to, message: Message::Directories(report) });
         }
@@ -209,37 +224,6 @@ impl Forming {
         self.update_locks(cx);
         if report.is_request {
             self.report_directories(cx, from, Report::Reply);
-        }
-    }
-
-    /// Only in experiments that disable a rule: lets a majority, addresses or closed ports stand in for directories.
-    fn try_weak_evidence(&mut self, cx: &mut Context<'_>) {
-        let (config, me) = (&cx.view.config.locks, cx.view.member_table.me().address());
-        let missing = self.last_voters.missing(cx.view.member_table);
-        let are_most_back = missing.len() * 2 < self.last_voters.voters.len();
-        for id in missing {
-            if are_most_back && config.experiment_disables(LockRule::EveryDirectory) {
-                self.give_up_last_voter(cx, id);
-            }
-            let Some(at) = self.record_of(id).map(|record| record.address) else { continue };
-            if config.experiment_disables(LockRule::AddressesProveNothing)
-                && (at == me || self.exits.has_live_member_at(at))
-            {
-                self.give_up_last_voter(cx, id);
-            }
-            if config.experiment_disables(LockRule::PortsProveNothing) {
-                let check = SeedCheck { at, requested_at: cx.at(), is_tcp_enough: false };
-                cx.actions.push(Action::CheckPorts(check));
-            }
-        }
-    }
-
-    /// Only in experiments that disable a rule: handles a check of [`Forming::try_weak_evidence`].
-    pub(in crate::coordination::forming) fn trust_closed_ports(&mut self, cx: &Context<'_>, at: SocketAddr) {
-        for id in self.missing_directories(&cx.view, cx.locks) {
-            if self.record_of(id).is_some_and(|record| record.address == at) {
-                self.give_up_last_voter(cx, id);
-            }
         }
     }
 }
