@@ -80,6 +80,7 @@ impl MerkleMap {
             self.len += 1;
             self.key_bytes += key.len();
         }
+        debug_assert_eq!(self.len, self.root.count(), "the root has miscounted its entries");
         change != Change::None
     }
 
@@ -90,6 +91,7 @@ impl MerkleMap {
             self.len -= 1;
             self.key_bytes -= key.len();
         }
+        debug_assert_eq!(self.len, self.root.count(), "the root has miscounted its entries");
         removed
     }
 

@@ -160,8 +160,10 @@ impl MerkleTree {
 
     /// Removes an element. The caller must have added it to this bucket, which the tree cannot check.
     pub fn remove(&mut self, bucket: u16, element: u128) {
+        debug_assert!(self.len > 0, "an element was removed from an empty tree");
         self.len = self.len.saturating_sub(1);
         self.change(bucket, element.wrapping_neg());
+        debug_assert!(self.len > 0 || self.total == 0, "the removed elements differ from the added ones");
         if self.len < elements_for_array(self.levels()) / 4 && self.levels() > 0 {
             self.shrink();
         }
@@ -169,6 +171,7 @@ impl MerkleTree {
 
     /// Replaces an element of a bucket in one pass, instead of a `remove` and an `add`.
     pub fn replace(&mut self, bucket: u16, old: u128, new: u128) {
+        debug_assert!(self.len > 0, "an element was replaced in an empty tree");
         self.change(bucket, new.wrapping_sub(old));
     }
 
@@ -269,6 +272,11 @@ impl MerkleTree {
                 *sum = sum.wrapping_add(amount);
             }
         });
+        debug_assert_eq!(
+            sums.iter().copied().fold(0, u128::wrapping_add),
+            self.total,
+            "the buckets do not add up to the root"
+        );
         if level == LEVEL_MAX {
             self.bottom = BucketSums::Dense(sums);
         } else {

@@ -492,6 +492,7 @@ impl MemberTable {
         if liveness.is_live() {
             let key = self.ring_key(slot);
             let at = self.ring.partition_point(|other| *other < key);
+            debug_assert_ne!(self.ring.get(at), Some(&key), "a member is added to the sum twice");
             self.ring.insert(at, key);
             let element = self.merkle_element(slot);
             self.hashes[slot as usize].element = element;
@@ -512,6 +513,8 @@ impl MemberTable {
             self.sum = self.sum.wrapping_sub(self.hashes[slot as usize].element);
             self.alive -= usize::from(liveness == Liveness::Alive);
             self.ring.remove(at);
+            debug_assert!(!self.ring.is_empty() || self.sum == 0, "the sum outlasts the live members");
+            debug_assert!(self.alive <= self.ring.len(), "more members are alive than live");
         } else if let Some(since) = self.gone.remove(&id) {
             self.gone_by_time.remove(&(since, id));
             self.died_locally.remove(&id);

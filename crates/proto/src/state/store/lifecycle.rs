@@ -189,6 +189,12 @@ impl Store {
             self.bytes -= bytes;
             self.tombstones -= one;
         }
+        debug_assert_eq!(
+            self.tree.len(),
+            self.pages.rows,
+            "the Merkle tree needs one element for each entry"
+        );
+        debug_assert!(self.tombstones <= self.pages.rows, "there are more tombstones than entries");
         self.count_long_tombstones(meta, bytes, added);
         self.rejected_remote &= added;
         self.rejected_local &= added;

@@ -190,6 +190,7 @@ impl SavedTerms {
 impl Forming {
     /// Spreads what the directories prove, because one of them may be retired before the next lock request.
     pub(in crate::coordination::forming) fn share_saved_term(&mut self, cx: &mut Context<'_>) {
+        debug_assert!(self.saved_term.newest.is_some(), "there is no saved term to share");
         self.saved_term.share_at = cx.now.mono + SHARING_INTERVAL;
         self.saved_term.sharing_rounds_left -= 1;
         for to in cx.view.member_table.pick_live(cx.rng, SHARING_FANOUT) {

@@ -184,8 +184,10 @@ impl Saved {
         // A voter list that a peer reported can be newer than the election term that is known here.
         let is_older = known.group == term.group && term.base < known.base;
         let base = term.base.max(known.base);
-        self.voters =
-            Some(if is_same || is_older { known } else { VoterList { group: term.group, base, list } });
+        let known_base = known.base;
+        let voters = if is_same || is_older { known } else { VoterList { group: term.group, base, list } };
+        debug_assert!(voters.base >= known_base, "the first token of the saved voters has decreased");
+        self.voters = Some(voters);
     }
 
     /// Updates the survivors from the member table. A voter saves all other members with storage that may be

@@ -55,6 +55,10 @@ impl Absence {
         }
     }
 
+    pub fn has_matches(&self) -> bool {
+        !self.merged.is_empty()
+    }
+
     /// Whether every update that this member has missed is on a live member, where a round finds it.
     pub fn is_covered(&self, member_table: &MemberTable) -> bool {
         self.is_covered_by(|id| member_table.is_live(id))

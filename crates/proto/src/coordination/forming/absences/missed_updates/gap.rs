@@ -221,6 +221,10 @@ impl Gap {
         if !self.has_later_term {
             self.absence.record_match(peer);
         }
+        debug_assert!(
+            !self.has_later_term || !self.absence.has_matches(),
+            "voters of a later term count towards the quorum of the absence"
+        );
         self.absence.is_over(member_table)
     }
 
@@ -377,6 +381,7 @@ impl Gap {
             }
         };
         if self.is_lost() {
+            debug_assert!(self.awaited.is_empty(), "updates count as lost while a voter is awaited");
             (self.has_later_term, self.directories) = (false, Directories::None);
         }
         let is_searching = is_exposed && !self.is_lost();

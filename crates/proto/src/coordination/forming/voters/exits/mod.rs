@@ -274,6 +274,14 @@ impl ExitDetector {
     pub fn verdict(&self, id: MemberId, member_table: &MemberTable, witnesses: Witnesses) -> Verdict {
         let (instance, liveness) = (self.instances.get(&id), member_table.liveness(id));
         let displaced_at = instance.and_then(|instance| instance.displaced_at);
+        debug_assert!(
+            displaced_at.is_some() || !self.expiring.contains_key(&id),
+            "leases expire for a process that has kept its address"
+        );
+        debug_assert!(
+            displaced_at.is_none() || !self.is_addressable(id),
+            "lock messages go to an address that another process has taken"
+        );
         // Normally a second member must confirm an exit. That cannot happen once a newer process has taken
         // the name, because the old process can no longer be suspected.
         let is_one_witness_enough = liveness.is_none() && !witnesses.is_connected;

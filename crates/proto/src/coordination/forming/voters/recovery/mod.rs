@@ -220,6 +220,7 @@ impl Recovery {
             let to = self.take_due(now, peers.iter().copied());
             return (RecoveryStatus::Polling(answered), Some(RecoveryAction::Poll { to, forced: None }));
         }
+        debug_assert_eq!(reports.len(), peers.len() + 1, "a forced term needs the tokens of every member");
         let base = reports.values().map(|report| report.token_floor).max().unwrap_or(0);
         let candidates = eligible_voters(&reports).map(|(id, _)| id).filter(|id| *id != me).collect();
         let status = RecoveryStatus::Announcing(peers.iter().copied().collect());

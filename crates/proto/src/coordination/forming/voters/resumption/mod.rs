@@ -89,6 +89,15 @@ impl LastVoters {
                 self.add_voter(*id, last_base_before);
             }
         }
+        self.debug_assert_table();
+    }
+
+    fn debug_assert_table(&self) {
+        debug_assert!(self.voters.len() <= LAST_VOTERS_MAX, "the last voters must fit in a report");
+        debug_assert!(
+            self.voters.values().all(|entry| entry.needed_until >= self.base),
+            "a voter of a superseded term is still listed"
+        );
     }
 
     fn add_decided(&mut self, base: u64) {
@@ -153,6 +162,7 @@ impl LastVoters {
                 entry.confirmed_for = entry.confirmed_for.max(report.asked);
             }
         }
+        self.debug_assert_table();
     }
 
     fn report(&self, kind: Report) -> Directories {
@@ -198,8 +208,10 @@ impl LastVoters {
         if !holds_directory && awaited().next().is_some() {
             return None;
         }
+        debug_assert!(awaited().all(|entry| entry.holder.is_some()), "a group resumes without a directory");
         let holders = awaited().filter_map(|entry| Some((entry.holder?, entry.confirmed_for)));
         let needed_until = self.voters.values().map(|entry| entry.needed_until).max()?;
+        debug_assert!(needed_until >= self.base, "a group resumes from a superseded term");
         Some(Resumption {
             holders: holders.filter(|(id, _)| *id != me).collect(),
             base_max: needed_until.saturating_add(1),
