@@ -1,6 +1,7 @@
 // @ts-check
 // The ava configuration of every tier, of the workflows and of plain `npx ava`.
 import { availableParallelism } from 'node:os'
+import { recordingConfig } from './scripts/test/ava-results.mjs'
 
 /** The files that take a minute or more. They start first, so that the short files run beside them. */
 const LONG = /[\\/](netns|quorum|quorum-faults|regions|idle|trials|scenes|page|install|lock|keys)\.spec\./
@@ -9,9 +10,9 @@ const LONG = /[\\/](netns|quorum|quorum-faults|regions|idle|trials|scenes|page|i
 const rank = (file) => (LONG.test(file) ? 0 : 1)
 
 export default {
+  ...recordingConfig(),
   files: ['__test__/**/*.spec.ts'],
   extensions: ['ts'],
-  nodeArguments: ['--import=@oxc-node/core/register'],
   require: ['./scripts/test/worker-setup.cjs'],
   environmentVariables: {
     npm_config_loglevel: 'notice',

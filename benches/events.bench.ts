@@ -1,4 +1,4 @@
-import { Cluster } from '../ts/index.js'
+import { Cluster } from '../ts/index.ts'
 
 const WRITES = 5_000
 

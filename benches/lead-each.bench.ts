@@ -1,10 +1,10 @@
 // How the CPU time and the memory of `leadEach` grow with its keys and its workers. All members share one process.
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Cluster, Held, LeadingEach } from '../ts/index.js'
-import { createTestCluster } from '../ts/testing.js'
+import type { Cluster, Held, LeadingEach } from '../ts/index.ts'
+import { createTestCluster } from '../ts/testing.ts'
 import { startTable } from './runner.mjs'
-import { cpuMsOf, memoryMb } from './usage.js'
+import { cpuMsOf, memoryMb } from './usage.ts'
 
 const MEMBERS = 8
 const RESTARTS = 4

@@ -1,31 +1,23 @@
 // `npm run bench -- NAME [OPTION...]` runs one benchmark. Without a name, it lists them.
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { compileModules } from '../scripts/build/compile-modules.mjs'
-import { must, ROOT, run, tools } from '../scripts/build/tools.mjs'
+import { must, run, tools } from '../scripts/build/tools.mjs'
 import { setUp } from './runner.mjs'
 
 type Command = string[]
 
 const HERE = import.meta.dirname
 const entries = readdirSync(HERE).sort()
-const COMPILED = '.cache/benches'
 
-/**
- * The command for a file below this directory. TypeScript runs compiled, because its loader would turn the
- * library's private fields into WeakMaps, also in `dist`, and so slow it down.
- */
-const commandOf = (file: string): Command => [
-  process.execPath,
-  join(ROOT, COMPILED, 'benches', `${file.replace(/\.ts$/, '')}.js`),
-]
+const commandOf = (file: string): Command => [process.execPath, join(HERE, file)]
 
 /** The directories with a program, which parses its own options and builds the library. */
 const programs = new Map<string, Command>()
 for (const name of entries) {
-  const [typed, plain] = [join(name, 'main.ts'), join(HERE, name, 'main.mjs')]
-  if (existsSync(join(HERE, typed))) programs.set(name, commandOf(typed))
-  else if (existsSync(plain)) programs.set(name, [process.execPath, plain])
+  const main = ['main.ts', 'main.mjs']
+    .map((file) => join(name, file))
+    .find((file) => existsSync(join(HERE, file)))
+  if (main !== undefined) programs.set(name, commandOf(main))
 }
 
 /** Lists the criterion benchmarks of the workspace, and the `*.bench.*` files of this directory. */
@@ -79,5 +71,4 @@ Each accepts --built, which skips the build of the library.`)
 
 // The name is removed, because `setUp` parses the remaining arguments.
 const [wanted = '--help'] = process.argv.splice(2, 1)
-await compileModules(['ts', '__test__', 'benches'], COMPILED)
 process.exitCode = await runBenchmark(wanted)

@@ -2,7 +2,7 @@
 // Measures what large Merkle trees cost the rest of a process: the memory of dropped trees, and the longest turn of the
 // event loop during `diffRemote`. Both trees are in this process, and each answer has its own turn.
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { MerkleTree } from '../ts/index.js'
+import { MerkleTree } from '../ts/index.ts'
 import { startTable } from './runner.mjs'
 
 const KEYS = 1_000_000

@@ -1,5 +1,5 @@
 // Compares `assign` with `owner`: its CPU time, how even its shares are, and how many keys a change moves.
-import { HashRing } from '../ts/index.js'
+import { HashRing } from '../ts/index.ts'
 import { startTable } from './runner.mjs'
 
 type Divide = (ring: HashRing, keys: string[]) => Map<string, string>

@@ -4,12 +4,12 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { RosterRecord } from '../ts/coordination/roster/record.js'
-import { Cluster, HashRing, type Placement } from '../ts/index.js'
-import { hostOf, State } from '../ts/state/state.js'
-import { SPACES } from '../ts/state/watchers.js'
+import type { RosterRecord } from '../ts/coordination/roster/record.ts'
+import { Cluster, HashRing, type Placement } from '../ts/index.ts'
+import { hostOf, State } from '../ts/state/state.ts'
+import { SPACES } from '../ts/state/watchers.ts'
 import { startTable } from './runner.mjs'
-import { cpuMsOf, memoryMb } from './usage.js'
+import { cpuMsOf, memoryMb } from './usage.ts'
 
 const CHANGES = 10
 const LOOKUPS = 200_000

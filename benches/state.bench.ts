@@ -1,5 +1,5 @@
 import b from 'benny'
-import { Cluster } from '../ts/index.js'
+import { Cluster } from '../ts/index.ts'
 
 const cluster = await Cluster.start()
 const { state } = cluster

@@ -1,7 +1,7 @@
 import { mkdtemp, readdir, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { Cluster } from '../ts/index.js'
+import { Cluster } from '../ts/index.ts'
 
 // Measures writes with and without storage, and starts with a stored state. The folder is among the temporary files of the system.
 const WRITES = 100_000

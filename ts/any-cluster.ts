@@ -1,11 +1,11 @@
 import type { EventEmitter } from 'node:events'
 import { types } from 'node:util'
-import type { Cluster } from './cluster.js'
-import { show } from './common/check.js'
-import { attempt, codeOf, HearsayError, messageOf } from './common/errors.js'
-import { callAddonOf, fallbacksOf, internalsOf, roundTripsOf } from './internals.js'
-import type { ClusterEvents } from './members/events.js'
-import type { State } from './state/state.js'
+import type { Cluster } from './cluster.ts'
+import { show } from './common/check.ts'
+import { attempt, codeOf, HearsayError, messageOf } from './common/errors.ts'
+import { callAddonOf, fallbacksOf, internalsOf, roundTripsOf } from './internals.ts'
+import type { ClusterEvents } from './members/events.ts'
+import type { State } from './state/state.ts'
 
 /** A `Cluster` with any schema, reduced to the methods that integrations use. */
 export type AnyCluster = Pick<Cluster, 'member' | 'members' | 'namespace' | 'ring' | 'self'> &

@@ -1,12 +1,12 @@
-import { isRunning } from './addon/natives.js'
-import { type AnyCluster, type ClusterSource, checkedCluster } from './any-cluster.js'
-import type { Cluster } from './cluster.js'
-import { warnOnce } from './common/check.js'
-import { bound } from './common/context.js'
-import { attempt, codeOf, HearsayError, messageOf } from './common/errors.js'
-import { perProcess } from './common/per-process.js'
-import { after, type Timer } from './common/timers.js'
-import { limitReporterOf } from './internals.js'
+import { isRunning } from './addon/natives.ts'
+import { type AnyCluster, type ClusterSource, checkedCluster } from './any-cluster.ts'
+import type { Cluster } from './cluster.ts'
+import { warnOnce } from './common/check.ts'
+import { bound } from './common/context.ts'
+import { attempt, codeOf, HearsayError, messageOf } from './common/errors.ts'
+import { perProcess } from './common/per-process.ts'
+import { after, type Timer } from './common/timers.ts'
+import { limitReporterOf } from './internals.ts'
 
 /**
  * Maximum calls per integration that wait for the cluster to start. Further calls reject with

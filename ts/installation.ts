@@ -5,9 +5,9 @@ import { readdirSync, realpathSync } from 'node:fs'
 import Module from 'node:module'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { SCOPED_NAME } from './addon/platform.js'
-import { attempt } from './common/errors.js'
-import { version } from './common/version.js'
+import { SCOPED_NAME } from './addon/platform.ts'
+import { attempt } from './common/errors.ts'
+import { version } from './common/version.ts'
 
 /** Whether `root` is a copy of hearsay. Its manifest cannot show that, because package managers rewrite it. */
 const isInstallation = (root: string): boolean =>

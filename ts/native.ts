@@ -3,10 +3,10 @@ import { readdirSync } from 'node:fs'
 import Module from 'node:module'
 import { join, resolve } from 'node:path'
 import type * as Binding from '../native/hearsay.cjs'
-import { causeMessages, explainBundled, explainLoadFailure, type Platform } from './addon/platform.js'
-import { attempt, HearsayError } from './common/errors.js'
-import { version } from './common/version.js'
-import { findInstallation, runningFile } from './installation.js'
+import { causeMessages, explainBundled, explainLoadFailure, type Platform } from './addon/platform.ts'
+import { attempt, HearsayError } from './common/errors.ts'
+import { version } from './common/version.ts'
+import { findInstallation, runningFile } from './installation.ts'
 
 export type {
   BlockedLoops,

@@ -4,18 +4,18 @@
  * @packageDocumentation
  */
 
-import { isRunning, nativeOf } from './addon/natives.js'
-import { Cluster } from './cluster.js'
-import { argument, integer, notPromise, show, wrongArgument } from './common/check.js'
-import { callAddon, codeOf, HearsayError, messageOf, throwIfAborted } from './common/errors.js'
-import type { NoSchema, SchemaShape } from './common/schema.js'
-import { performance, sleep } from './common/timers.js'
-import { checkWait } from './common/wait.js'
-import { writeBuffersOf } from './common/write-buffers.js'
-import { internalsOf, type WriteBuffer } from './internals.js'
-import type { NativeCluster } from './native.js'
-import { cancelLeaveAtExit } from './operation/leave-now.js'
-import type { ClusterOptions } from './options/options.js'
+import { isRunning, nativeOf } from './addon/natives.ts'
+import { Cluster } from './cluster.ts'
+import { argument, integer, notPromise, show, wrongArgument } from './common/check.ts'
+import { callAddon, codeOf, HearsayError, messageOf, throwIfAborted } from './common/errors.ts'
+import type { NoSchema, SchemaShape } from './common/schema.ts'
+import { performance, sleep } from './common/timers.ts'
+import { checkWait } from './common/wait.ts'
+import { writeBuffersOf } from './common/write-buffers.ts'
+import { internalsOf, type WriteBuffer } from './internals.ts'
+import type { NativeCluster } from './native.ts'
+import { cancelLeaveAtExit } from './operation/leave-now.ts'
+import type { ClusterOptions } from './options/options.ts'
 
 /** Maximum members of one test cluster. */
 const MEMBERS_MAX = 1_000

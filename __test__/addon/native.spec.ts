@@ -13,8 +13,8 @@ import {
   packageOf,
   packageSuffixOf,
   platformName,
-} from '../../ts/addon/platform.js'
-import { installed } from '../support/installed.js'
+} from '../../ts/addon/platform.ts'
+import { installed } from '../support/installed.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const glibc: Platform = { os: 'linux', arch: 'x64', libc: 'glibc', glibc: '2.36' }

@@ -1,12 +1,12 @@
 import { EventEmitter } from 'node:events'
 import test from 'ava'
-import { Memory } from '../../ts/cache/memory.js'
-import { Owner } from '../../ts/cache/owner.js'
-import { Peers } from '../../ts/cache/peers.js'
-import type { CacheCluster } from '../../ts/cache/types.js'
-import { type Reply, readRequest, toBytes } from '../../ts/cache/wire.js'
-import { Clock } from '../../ts/common/clock.js'
-import type { Namespace } from '../../ts/namespace.js'
+import { Memory } from '../../ts/cache/memory.ts'
+import { Owner } from '../../ts/cache/owner.ts'
+import { Peers } from '../../ts/cache/peers.ts'
+import type { CacheCluster } from '../../ts/cache/types.ts'
+import { type Reply, readRequest, toBytes } from '../../ts/cache/wire.ts'
+import { Clock } from '../../ts/common/clock.ts'
+import type { Namespace } from '../../ts/namespace.ts'
 
 type Known = Reply & { is: 'known' }
 

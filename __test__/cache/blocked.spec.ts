@@ -1,5 +1,5 @@
 import test, { type ExecutionContext } from 'ava'
-import { type Host, World } from '../simulation/cache-model.js'
+import { type Host, World } from '../simulation/cache-model.ts'
 
 const KEYS = Array.from({ length: 30 }, (_, i) => `k${i}`)
 

@@ -5,8 +5,8 @@ import test from 'ava'
 import { createCache } from 'cache-manager'
 import { Keyv } from 'keyv'
 import { Keyv as Keyv5 } from 'keyv5'
-import { Deletes } from '../../ts/cache/deletes.js'
-import { DropLog } from '../../ts/cache/drops.js'
+import { Deletes } from '../../ts/cache/deletes.ts'
+import { DropLog } from '../../ts/cache/drops.ts'
 import {
   type Cache,
   type CacheOptions,
@@ -14,22 +14,22 @@ import {
   KeyvStore,
   type Load,
   nextUseCacheHandler,
-} from '../../ts/cache/index.js'
-import { Lists } from '../../ts/cache/lists.js'
-import { Memory } from '../../ts/cache/memory.js'
-import { Owner } from '../../ts/cache/owner.js'
-import { Peers } from '../../ts/cache/peers.js'
-import { parts, readRequest, type Stamp, toBytes } from '../../ts/cache/wire.js'
-import { attach } from '../../ts/common/attached.js'
-import { Clock } from '../../ts/common/clock.js'
-import { HearsayError } from '../../ts/common/errors.js'
-import { monotonicEpochMs } from '../../ts/common/timers.js'
-import { type Cluster, HashRing } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { child } from '../support/child.js'
-import { gate } from '../support/gate.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+} from '../../ts/cache/index.ts'
+import { Lists } from '../../ts/cache/lists.ts'
+import { Memory } from '../../ts/cache/memory.ts'
+import { Owner } from '../../ts/cache/owner.ts'
+import { Peers } from '../../ts/cache/peers.ts'
+import { parts, readRequest, type Stamp, toBytes } from '../../ts/cache/wire.ts'
+import { attach } from '../../ts/common/attached.ts'
+import { Clock } from '../../ts/common/clock.ts'
+import { HearsayError } from '../../ts/common/errors.ts'
+import { monotonicEpochMs } from '../../ts/common/timers.ts'
+import { type Cluster, HashRing } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { child } from '../support/child.ts'
+import { gate } from '../support/gate.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 /** Opens a cache on each member and waits for the handshakes, after which concurrent calls share one load. */
 async function open<V>(

@@ -1,8 +1,8 @@
 import test from 'ava'
-import { cache } from '../../ts/cache/index.js'
-import { NameSnapshot } from '../../ts/cache/name-snapshot.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { cache } from '../../ts/cache/index.ts'
+import { NameSnapshot } from '../../ts/cache/name-snapshot.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const namesOf = (count: number, length: number): string[] =>
   Array.from({ length: count }, (_, i) => String(i).padStart(length, 'm'))

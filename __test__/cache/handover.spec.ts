@@ -1,11 +1,11 @@
 import test from 'ava'
-import { CacheHandover } from '../../ts/cache/handover.js'
-import { Memory } from '../../ts/cache/memory.js'
-import type { Peers } from '../../ts/cache/peers.js'
-import type { Put } from '../../ts/cache/wire.js'
-import { Clock } from '../../ts/common/clock.js'
-import { NO_DELAY } from '../../ts/common/round-trips.js'
-import { type Host, World } from '../simulation/cache-model.js'
+import { CacheHandover } from '../../ts/cache/handover.ts'
+import { Memory } from '../../ts/cache/memory.ts'
+import type { Peers } from '../../ts/cache/peers.ts'
+import type { Put } from '../../ts/cache/wire.ts'
+import { Clock } from '../../ts/common/clock.ts'
+import { NO_DELAY } from '../../ts/common/round-trips.ts'
+import { type Host, World } from '../simulation/cache-model.ts'
 
 const KEYS = Array.from({ length: 100 }, (_, i) => `k${i}`)
 const SEEDS = [1, 2, 3, 4, 5]

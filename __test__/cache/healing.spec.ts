@@ -1,7 +1,7 @@
 import test from 'ava'
-import { cache } from '../../ts/cache/index.js'
-import { type Host, World } from '../simulation/cache-model.js'
-import { startSteadyMember } from '../support/steady.js'
+import { cache } from '../../ts/cache/index.ts'
+import { type Host, World } from '../simulation/cache-model.ts'
+import { startSteadyMember } from '../support/steady.ts'
 
 const KEYS = Array.from({ length: 20 }, (_, n) => `k${n}`)
 

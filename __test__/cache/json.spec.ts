@@ -1,7 +1,7 @@
 import test from 'ava'
-import { type Cache, cache, type Load } from '../../ts/cache/index.js'
-import type { Cluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
+import { type Cache, cache, type Load } from '../../ts/cache/index.ts'
+import type { Cluster } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
 
 /** True only if `A` and `B` are the same type. */
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false

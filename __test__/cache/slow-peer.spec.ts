@@ -1,6 +1,6 @@
 import test from 'ava'
-import { Owner } from '../../ts/cache/owner.js'
-import { type Host, World } from '../simulation/cache-model.js'
+import { Owner } from '../../ts/cache/owner.ts'
+import { type Host, World } from '../simulation/cache-model.ts'
 
 const join = (world: World): Host => world.join({ ttlMs: 600_000 }, async () => undefined)
 

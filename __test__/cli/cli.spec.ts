@@ -3,21 +3,21 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { Args } from '../../ts/cli/args.js'
-import { COMMAND_GROUPS } from '../../ts/cli/groups.js'
-import { readValue } from '../../ts/cli/state.js'
-import { Cluster } from '../../ts/index.js'
-import type { TestCluster } from '../../ts/testing.js'
-import { hearsay, type Running, start, type Told, WITH_TOKEN } from '../support/cli.js'
-import { afterSignal, hasSignals } from '../support/signals.js'
-import { staggerTests } from '../support/stagger.js'
+import { Args } from '../../ts/cli/args.ts'
+import { COMMAND_GROUPS } from '../../ts/cli/groups.ts'
+import { readValue } from '../../ts/cli/state.ts'
+import { Cluster } from '../../ts/index.ts'
+import type { TestCluster } from '../../ts/testing.ts'
+import { hearsay, type Running, start, type Told, WITH_TOKEN } from '../support/cli.ts'
+import { afterSignal, hasSignals } from '../support/signals.ts'
+import { staggerTests } from '../support/stagger.ts'
 import {
   createSteadyCluster,
   DEFAULT_DETECTION,
   OUTLASTS_STALL_MS,
   startSteadyMember,
-} from '../support/steady.js'
-import { until } from '../support/until.js'
+} from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 /** Concurrent tests count its members, so a test that adds or removes one starts its own cluster. */
 let cluster: TestCluster

@@ -3,9 +3,9 @@ import { createServer } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
-import { Client } from '../../ts/cli/client.js'
-import { version } from '../../ts/common/version.js'
-import { until } from '../support/until.js'
+import { Client } from '../../ts/cli/client.ts'
+import { version } from '../../ts/common/version.ts'
+import { until } from '../support/until.ts'
 
 test('the client sends a User-Agent, and does not reuse idle connections, which a busy member may close', async (t) => {
   let [probes, reused] = [0, 0]

@@ -2,12 +2,12 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'ava'
-import { nativeOf } from '../../ts/addon/natives.js'
-import type { Cluster, Problem } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { hearsay } from '../support/cli.js'
-import { onTerminal, startOnTerminal } from '../support/terminal.js'
-import { until } from '../support/until.js'
+import { nativeOf } from '../../ts/addon/natives.ts'
+import type { Cluster, Problem } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { hearsay } from '../support/cli.ts'
+import { onTerminal, startOnTerminal } from '../support/terminal.ts'
+import { until } from '../support/until.ts'
 
 const deaths = (cluster: Cluster): Problem[] =>
   cluster.health().problems.filter(({ code }) => code === 'member-dead')

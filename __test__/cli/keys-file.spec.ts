@@ -15,13 +15,13 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { writeKeys } from '../../ts/cli/keys-file.js'
-import { Cluster } from '../../ts/index.js'
-import { keyId } from '../../ts/operation/operator/key-id.js'
-import { changeKeys } from '../../ts/operation/operator/rotation.js'
-import { hearsay, type Running, start, WITH_TOKEN } from '../support/cli.js'
-import { afterSignal, unix } from '../support/signals.js'
-import { until } from '../support/until.js'
+import { writeKeys } from '../../ts/cli/keys-file.ts'
+import { Cluster } from '../../ts/index.ts'
+import { keyId } from '../../ts/operation/operator/key-id.ts'
+import { changeKeys } from '../../ts/operation/operator/rotation.ts'
+import { hearsay, type Running, start, WITH_TOKEN } from '../support/cli.ts'
+import { afterSignal, unix } from '../support/signals.ts'
+import { until } from '../support/until.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'hearsay-keys-'))
 test.after.always(() => rmSync(directory, { recursive: true, force: true }))

@@ -2,8 +2,8 @@
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'ava'
-import { hearsay } from '../support/cli.js'
-import { until } from '../support/until.js'
+import { hearsay } from '../support/cli.ts'
+import { until } from '../support/until.ts'
 
 /** Starts a mock member. Returns it with the environment that points commands at it. */
 async function served(

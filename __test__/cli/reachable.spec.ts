@@ -1,7 +1,7 @@
 // The members are stand-ins, because real ones would need a network address.
 import test from 'ava'
-import { startReachable } from '../../ts/cli/reachable.js'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { startReachable } from '../../ts/cli/reachable.ts'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
 
 /** Returns what a command does whose seed on loopback has the address `peer`. A late seed joins after the start. */
 async function stepsBeside(peer: string, options: ClusterOptions, isLate = false): Promise<string[]> {

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { readArray, readRecords } from '../../ts/cli/records.js'
+import { readArray, readRecords } from '../../ts/cli/records.ts'
 
 const objects = [
   { key: 'größe 😀\u2028\u2029\u0085', value: { text: '}"\\{ // #', list: [1, {}] } },

@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto'
 import test from 'ava'
-import { ClusterCounters } from '../../ts/counters/counters.js'
-import { counters } from '../../ts/counters/index.js'
-import { Cluster } from '../../ts/index.js'
-import { hearsayStorage } from '../../ts/integrations/better-auth.js'
-import { sessionsOf } from '../../ts/integrations/common/sessions.js'
-import { commandsOn, scratch } from '../support/backups.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { staggerTests } from '../support/stagger.js'
-import { until } from '../support/until.js'
+import { ClusterCounters } from '../../ts/counters/counters.ts'
+import { counters } from '../../ts/counters/index.ts'
+import { Cluster } from '../../ts/index.ts'
+import { hearsayStorage } from '../../ts/integrations/better-auth.ts'
+import { sessionsOf } from '../../ts/integrations/common/sessions.ts'
+import { commandsOn, scratch } from '../support/backups.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { until } from '../support/until.ts'
 
 const DAY_MS = 86_400_000
 

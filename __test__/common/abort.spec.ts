@@ -3,9 +3,9 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { Cluster, simulate } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { Cluster, simulate } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { createPatientCluster } from '../support/cluster.ts'
 
 interface Tools {
   /** Isolated from its peer. Its responder never replies. */

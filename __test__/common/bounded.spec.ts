@@ -1,9 +1,9 @@
 import test from 'ava'
-import { DropLog } from '../../ts/cache/drops.js'
-import { Memory } from '../../ts/cache/memory.js'
-import { Store } from '../../ts/cache/store.js'
-import { BoundedMap } from '../../ts/common/bounded.js'
-import { Stream } from '../../ts/common/stream.js'
+import { DropLog } from '../../ts/cache/drops.ts'
+import { Memory } from '../../ts/cache/memory.ts'
+import { Store } from '../../ts/cache/store.ts'
+import { BoundedMap } from '../../ts/common/bounded.ts'
+import { Stream } from '../../ts/common/stream.ts'
 
 test('BoundedMap evicts in write order, like a reference list', (t) => {
   let seed = 68

@@ -1,12 +1,12 @@
 import { errorMonitor, once } from 'node:events'
 import { runInNewContext } from 'node:vm'
 import test from 'ava'
-import { decode, encode } from '../../ts/common/codec.js'
-import { attempt } from '../../ts/common/errors.js'
-import type { Cluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { extendLeases } from '../support/steady.js'
+import { decode, encode } from '../../ts/common/codec.ts'
+import { attempt } from '../../ts/common/errors.ts'
+import type { Cluster } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { extendLeases } from '../support/steady.ts'
 
 extendLeases()
 

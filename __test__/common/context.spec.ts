@@ -1,9 +1,9 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { EventEmitter, once } from 'node:events'
 import test from 'ava'
-import { bindListeners } from '../../ts/common/context.js'
-import type { Cluster } from '../../ts/index.js'
-import { createSteadyCluster } from '../support/steady.js'
+import { bindListeners } from '../../ts/common/context.ts'
+import type { Cluster } from '../../ts/index.ts'
+import { createSteadyCluster } from '../support/steady.ts'
 
 const store = new AsyncLocalStorage<string>()
 

@@ -8,10 +8,10 @@ import {
   HearsayError,
   messageOf,
   throwIfAborted,
-} from '../../ts/common/errors.js'
-import { perProcess } from '../../ts/common/per-process.js'
-import { reasonOf, withReason } from '../../ts/common/reasons.js'
-import { Cluster } from '../../ts/index.js'
+} from '../../ts/common/errors.ts'
+import { perProcess } from '../../ts/common/per-process.ts'
+import { reasonOf, withReason } from '../../ts/common/reasons.ts'
+import { Cluster } from '../../ts/index.ts'
 
 test('HearsayError has a code and a cause', (t) => {
   const cause = new Error('below')

@@ -3,8 +3,8 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { bundle } from '../support/bundle.js'
+import { Cluster } from '../../ts/index.ts'
+import { bundle } from '../support/bundle.ts'
 
 /** The globals that test runners replace with fake timers. */
 const faked = ['setTimeout', 'setInterval', 'setImmediate', 'queueMicrotask', 'performance', 'Date'] as const
@@ -91,7 +91,7 @@ test('only the command line uses the global timers and clocks', (t) => {
     if (/^playground.browser/.test(name)) continue
     const text = readFileSync(new URL(name.replaceAll('\\', '/'), directory), 'utf8')
     const code = text.replace(/\/\*[\s\S]*?\*\/|\/\/.*/g, '')
-    const imported = /import \{([^}]*)\} from '[^']*\/timers\.js'/.exec(code)?.[1] ?? ''
+    const imported = /import \{([^}]*)\} from '[^']*\/timers\.ts'/.exec(code)?.[1] ?? ''
     for (const [used = ''] of code.matchAll(new RegExp(`(?<![.\\w#])(?:${names.join('|')})`, 'g'))) {
       t.true(imported.includes(used.replace(/\W.*/, '')), `${name} uses the global ${used}`)
     }

@@ -7,7 +7,7 @@ test.serial('after() supports delays beyond the limit of setTimeout', async (t) 
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
     // Import after mocking, because the module captures the timers when it loads.
-    const { after } = await import('../../ts/common/timers.js')
+    const { after } = await import('../../ts/common/timers.ts')
     let came = 0
     after(60 * DAY_MS, () => came++)
     const cancelled = after(60 * DAY_MS, () => t.fail('it was cancelled'))

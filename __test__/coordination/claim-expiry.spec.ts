@@ -1,6 +1,6 @@
 // Tests, in virtual time, claims that are granted but not yet in the state when a member crashes or leaves.
 import test from 'ava'
-import { type Member, World } from '../simulation/claim-model.js'
+import { type Member, World } from '../simulation/claim-model.ts'
 
 /** Creates a world with `members` members, which discover each other within a second. */
 function worldOf(members: number, seed = 1): World {

@@ -1,7 +1,7 @@
 import test from 'ava'
-import type { ClaimOptions, Cluster } from '../../ts/index.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { settleVoters } from '../support/voters.js'
+import type { ClaimOptions, Cluster } from '../../ts/index.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { settleVoters } from '../support/voters.ts'
 
 /** Every member claims each of 30 keys. Returns the number of winners per key. */
 const winners = (members: readonly Cluster[], round: string, options?: ClaimOptions) =>

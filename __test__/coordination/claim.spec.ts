@@ -3,12 +3,12 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { nativeOf } from '../../ts/addon/natives.js'
-import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION, PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { nativeOf } from '../../ts/addon/natives.ts'
+import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, DEFAULT_DETECTION, PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 /** Makes every member claim every key concurrently. Returns the winners of each key. */
 async function claimAll(

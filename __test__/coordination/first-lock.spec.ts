@@ -2,10 +2,10 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.ts'
 import { freeAddress } from '../support/ports.mjs'
-import { extendLeases, startSteadyMember } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { extendLeases, startSteadyMember } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 extendLeases()
 

@@ -1,7 +1,7 @@
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { createTestCluster, type TestCluster } from '../../ts/testing.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { createTestCluster, type TestCluster } from '../../ts/testing.ts'
+import { until } from '../support/until.ts'
 
 const timeoutMs = 100_000
 

@@ -1,8 +1,8 @@
-import '../support/virtual-time.js'
+import '../support/virtual-time.ts'
 import test from 'ava'
-import { sleep } from '../../ts/common/timers.js'
-import { type LeadHost, lead } from '../../ts/coordination/lead.js'
-import { Loop } from '../support/virtual-time.js'
+import { sleep } from '../../ts/common/timers.ts'
+import { type LeadHost, lead } from '../../ts/coordination/lead.ts'
+import { Loop } from '../support/virtual-time.ts'
 
 /** Runs a task that fails after each of these durations. Returns the seconds between its starts. */
 async function startIntervals(durationsMs: number[], retryMaxMs?: number): Promise<number[]> {

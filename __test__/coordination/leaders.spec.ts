@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { Cluster, type Held, type LeaderChange } from '../../ts/index.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, extendLeases } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { Cluster, type Held, type LeaderChange } from '../../ts/index.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, extendLeases } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 type Three = [Cluster, Cluster, Cluster]
 const untilAborted = ({ signal }: Held): Promise<void> => sleep(1e6, undefined, { signal, ref: false })

@@ -1,14 +1,14 @@
 import { getEventListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { type LeadHost, type Leading, lead } from '../../ts/coordination/lead.js'
-import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.js'
-import { Cluster } from '../../ts/index.js'
-import { child } from '../support/child.js'
-import { playRounds } from '../support/defaults.js'
-import { staggerTests } from '../support/stagger.js'
-import { extendLeases, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { type LeadHost, type Leading, lead } from '../../ts/coordination/lead.ts'
+import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.ts'
+import { Cluster } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
+import { playRounds } from '../support/defaults.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { extendLeases, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
 

@@ -1,11 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { Cluster, type Held } from '../../ts/index.js'
-import { faults } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { extendLeases, OUTLASTS_STALL_MS } from '../support/steady.js'
-import { until } from '../support/until.js'
-import { untilAllVote } from '../support/voters.js'
+import { Cluster, type Held } from '../../ts/index.ts'
+import { faults } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { extendLeases, OUTLASTS_STALL_MS } from '../support/steady.ts'
+import { until } from '../support/until.ts'
+import { untilAllVote } from '../support/voters.ts'
 
 type Fields = Record<string, unknown>
 

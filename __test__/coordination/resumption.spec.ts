@@ -3,11 +3,11 @@ import { cp, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
-import { forceLeaveWarning } from '../../ts/health/force-leave.js'
-import { Cluster, type Problem } from '../../ts/index.js'
-import { hearsay } from '../support/cli.js'
-import { extendLeases } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { forceLeaveWarning } from '../../ts/health/force-leave.ts'
+import { Cluster, type Problem } from '../../ts/index.ts'
+import { hearsay } from '../support/cli.ts'
+import { extendLeases } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 extendLeases()
 

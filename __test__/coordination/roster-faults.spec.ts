@@ -1,10 +1,10 @@
 import test, { type ExecutionContext } from 'ava'
-import type { Cluster, ClusterOptions } from '../../ts/index.js'
-import { gate } from '../support/gate.js'
-import { KEYS, ownerTable, Store, summaryOf, untilSettled, withStorage } from '../support/roster.js'
-import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
-import { until } from '../support/until.js'
-import { settleVoters } from '../support/voters.js'
+import type { Cluster, ClusterOptions } from '../../ts/index.ts'
+import { gate } from '../support/gate.ts'
+import { KEYS, ownerTable, Store, summaryOf, untilSettled, withStorage } from '../support/roster.ts'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.ts'
+import { until } from '../support/until.ts'
+import { settleVoters } from '../support/voters.ts'
 
 /** Starts five members, of which the first `count` store the value 1 under every key. */
 async function startStores(t: ExecutionContext, count: number, extra: ClusterOptions = {}) {

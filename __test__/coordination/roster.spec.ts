@@ -1,24 +1,24 @@
 import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { placementOf } from '../../ts/coordination/roster/placement.js'
+import { placementOf } from '../../ts/coordination/roster/placement.ts'
 import {
   isRosterRecord,
   type RosterRecord,
   withMember,
   withoutMember,
-} from '../../ts/coordination/roster/record.js'
-import { Cluster, HashRing, type Roster } from '../../ts/index.js'
-import { binding } from '../../ts/native.js'
-import { hostOf, State } from '../../ts/state/state.js'
-import { SPACES } from '../../ts/state/watchers.js'
-import { gate } from '../support/gate.js'
-import { KEYS, ownerTable, Store, summaryOf, untilSettled, withStorage } from '../support/roster.js'
-import { slowClock } from '../support/slow-clock.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, PATIENT, startSteadyMember } from '../support/steady.js'
-import { until } from '../support/until.js'
-import { settleVoters } from '../support/voters.js'
+} from '../../ts/coordination/roster/record.ts'
+import { Cluster, HashRing, type Roster } from '../../ts/index.ts'
+import { binding } from '../../ts/native.ts'
+import { hostOf, State } from '../../ts/state/state.ts'
+import { SPACES } from '../../ts/state/watchers.ts'
+import { gate } from '../support/gate.ts'
+import { KEYS, ownerTable, Store, summaryOf, untilSettled, withStorage } from '../support/roster.ts'
+import { slowClock } from '../support/slow-clock.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, PATIENT, startSteadyMember } from '../support/steady.ts'
+import { until } from '../support/until.ts'
+import { settleVoters } from '../support/voters.ts'
 
 staggerTests()
 

@@ -1,11 +1,11 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import type { Cluster, Held } from '../../ts/index.js'
-import { gate } from '../support/gate.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Cluster, Held } from '../../ts/index.ts'
+import { gate } from '../support/gate.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 /** Returns a task that keeps running for a while after its signal aborts. */
 const work =

@@ -1,9 +1,9 @@
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { hearsay } from '../support/cli.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, startSteadyMember } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { hearsay } from '../support/cli.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, startSteadyMember } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 /** Long enough for a busy machine. Passing tests never wait for it. */
 const timeoutMs = 60_000

@@ -1,7 +1,7 @@
 import test from 'ava'
-import { seeded } from '../support/seeded.js'
-import { staggerTests } from '../support/stagger.js'
-import { DAY, HOUR, type Member, World } from './model.js'
+import { seeded } from '../support/seeded.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { DAY, HOUR, type Member, World } from './model.ts'
 
 const wait = () => ({})
 

@@ -1,6 +1,6 @@
 // A model of the replicated state in virtual time: last writer wins, and tombstones last for a day.
-import { Ledger } from '../../ts/counters/ledger.js'
-import { REMOVE } from '../../ts/state/update.js'
+import { Ledger } from '../../ts/counters/ledger.ts'
+import { REMOVE } from '../../ts/state/update.ts'
 
 export const HOUR = 3_600_000
 export const DAY = 24 * HOUR

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { type FailureKind, Failures } from '../../ts/health/failures.js'
+import { type FailureKind, Failures } from '../../ts/health/failures.ts'
 
 const failureCount = (failures: Failures, wanted: FailureKind): number =>
   failures.all().reduce((sum, { kind, count }) => (kind === wanted ? sum + count : sum), 0)

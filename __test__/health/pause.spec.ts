@@ -1,5 +1,5 @@
 import test from 'ava'
-import type { HealthHost } from '../../ts/health/watch.js'
+import type { HealthHost } from '../../ts/health/watch.ts'
 
 test('after a process pause, the health check is delayed so that the native thread can catch up', async (t) => {
   // Mock before importing, because the library captures the timers and the clock when it loads.
@@ -20,8 +20,8 @@ test('after a process pause, the health check is delayed so that the native thre
     },
   })
   performance.now = () => now
-  const { Failures } = await import('../../ts/health/failures.js')
-  const { HealthWatch } = await import('../../ts/health/watch.js')
+  const { Failures } = await import('../../ts/health/failures.ts')
+  const { HealthWatch } = await import('../../ts/health/watch.ts')
   let checks = 0
   // Without an addon, each check returns right after it is counted.
   const host: Partial<HealthHost> = {

@@ -1,8 +1,8 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import test from 'ava'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
 import { freeAddress } from '../support/ports.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 /** Starts a member, and records its `seedFailed` events and its log lines about seeds. */
 async function start(options: ClusterOptions) {

@@ -1,10 +1,10 @@
 import test from 'ava'
 import { betterAuth } from 'better-auth'
 import { memoryAdapter } from 'better-auth/adapters/memory'
-import { type AuthStorage, hearsayStorage } from '../../ts/integrations/better-auth.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { until } from '../support/until.js'
-import { untilAllVote } from '../support/voters.js'
+import { type AuthStorage, hearsayStorage } from '../../ts/integrations/better-auth.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { until } from '../support/until.ts'
+import { untilAllVote } from '../support/voters.ts'
 
 const WAIT = { timeoutMs: 60_000 }
 const LIST = 'api-key:by-ref:ada'

@@ -2,21 +2,21 @@ import test from 'ava'
 import { type BetterAuthOptions, betterAuth } from 'better-auth'
 import { memoryAdapter } from 'better-auth/adapters/memory'
 import { admin } from 'better-auth/plugins'
-import type { Cluster } from '../../ts/index.js'
+import type { Cluster } from '../../ts/index.ts'
 import {
   type AuthStorage,
   type AuthStorageOptions,
   hearsayStorage,
-} from '../../ts/integrations/better-auth.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
+} from '../../ts/integrations/better-auth.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
 import {
   createSteadyCluster,
   DEFAULT_DETECTION,
   OUTLASTS_STALL_MS,
   restoreTimeouts,
-} from '../support/steady.js'
-import { until } from '../support/until.js'
+} from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const PASSWORD = 'password123'
 const WAIT = { timeoutMs: 60_000 }

@@ -1,13 +1,13 @@
 import test from 'ava'
-import { cache } from '../../ts/cache/index.js'
-import { Cluster } from '../../ts/index.js'
-import { HearsaySessions } from '../../ts/integrations/express-session.js'
-import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
-import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
-import { runCoordinator } from '../../ts/integrations/node-cron.js'
-import { eventTarget } from '../../ts/integrations/pubsub.js'
-import { HearsayStore } from '../../ts/integrations/rate-limit.js'
-import { createAdapter } from '../../ts/integrations/socket-io.js'
+import { cache } from '../../ts/cache/index.ts'
+import { Cluster } from '../../ts/index.ts'
+import { HearsaySessions } from '../../ts/integrations/express-session.ts'
+import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.ts'
+import { HearsayEmitter } from '../../ts/integrations/mqemitter.ts'
+import { runCoordinator } from '../../ts/integrations/node-cron.ts'
+import { eventTarget } from '../../ts/integrations/pubsub.ts'
+import { HearsayStore } from '../../ts/integrations/rate-limit.ts'
+import { createAdapter } from '../../ts/integrations/socket-io.ts'
 
 const MAKERS: Readonly<Record<string, (cluster: never) => unknown>> = {
   cache: (cluster) => cache(cluster, 'x'),

@@ -1,13 +1,13 @@
 import test from 'ava'
 import { Server } from 'socket.io'
-import { cache } from '../../ts/cache/index.js'
-import type { Cluster } from '../../ts/index.js'
-import { HearsaySessions } from '../../ts/integrations/express-session.js'
-import { HearsayStore } from '../../ts/integrations/rate-limit.js'
-import { createAdapter } from '../../ts/integrations/socket-io.js'
-import { presence } from '../../ts/presence/index.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { cache } from '../../ts/cache/index.ts'
+import type { Cluster } from '../../ts/index.ts'
+import { HearsaySessions } from '../../ts/integrations/express-session.ts'
+import { HearsayStore } from '../../ts/integrations/rate-limit.ts'
+import { createAdapter } from '../../ts/integrations/socket-io.ts'
+import { presence } from '../../ts/presence/index.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const MEMBERS = 10
 const PAIRS = (MEMBERS * (MEMBERS - 1)) / 2

@@ -1,11 +1,11 @@
 import { mock } from 'node:test'
 import test from 'ava'
 import { Keyv } from 'keyv'
-import { cache, KeyvStore } from '../../ts/cache/index.js'
-import { hearsayStorage } from '../../ts/integrations/better-auth.js'
-import { sessionsOf } from '../../ts/integrations/common/sessions.js'
-import { HearsayStore } from '../../ts/integrations/rate-limit.js'
-import { startSteadyMember } from '../support/steady.js'
+import { cache, KeyvStore } from '../../ts/cache/index.ts'
+import { hearsayStorage } from '../../ts/integrations/better-auth.ts'
+import { sessionsOf } from '../../ts/integrations/common/sessions.ts'
+import { HearsayStore } from '../../ts/integrations/rate-limit.ts'
+import { startSteadyMember } from '../support/steady.ts'
 
 const HOUR_MS = 3_600_000
 

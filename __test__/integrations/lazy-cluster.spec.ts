@@ -1,12 +1,12 @@
 import { once } from 'node:events'
 import { createRequire } from 'node:module'
 import test from 'ava'
-import { Cluster, lazyCluster } from '../../ts/index.js'
-import { hearsayStorage } from '../../ts/integrations/better-auth.js'
-import { CacheHandler, getCluster, setCluster } from '../../ts/integrations/next.js'
-import { hearsayDriver } from '../../ts/integrations/unstorage.js'
-import { processMember } from '../../ts/lazy-cluster.js'
-import { until } from '../support/until.js'
+import { Cluster, lazyCluster } from '../../ts/index.ts'
+import { hearsayStorage } from '../../ts/integrations/better-auth.ts'
+import { CacheHandler, getCluster, setCluster } from '../../ts/integrations/next.ts'
+import { hearsayDriver } from '../../ts/integrations/unstorage.ts'
+import { processMember } from '../../ts/lazy-cluster.ts'
+import { until } from '../support/until.ts'
 
 // The member is global to the process, so these tests run serially.
 const OPTIONS = { bind: '127.0.0.1:0', name: 'configured' }
@@ -42,13 +42,13 @@ test.serial('a configured member replaces the standalone one of Next.js and unst
 })
 
 test.serial('all calls share one member, also from another copy of the library', async (t) => {
-  const copy: typeof import('../../ts/index.js') = createRequire(import.meta.url)('../../dist/index.cjs')
+  const copy: typeof import('../../ts/index.ts') = createRequire(import.meta.url)('../../dist/index.cjs')
   t.not(copy.lazyCluster, lazyCluster)
   const all = await Promise.all([lazyCluster(OPTIONS)(), copy.lazyCluster({ ...OPTIONS })(), lazyCluster()()])
   t.is(new Set(all).size, 1)
 
   // Each copy would otherwise register its own responders for the sessions.
-  const other: typeof import('../../ts/integrations/better-auth.js') = createRequire(import.meta.url)(
+  const other: typeof import('../../ts/integrations/better-auth.ts') = createRequire(import.meta.url)(
     '../../dist/integrations/better-auth.cjs',
   )
   await hearsayStorage(lazyCluster()).set('a', '1')

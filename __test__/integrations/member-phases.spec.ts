@@ -4,10 +4,10 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect } from 'node:util'
 import anyTest, { type ExecutionContext } from 'ava'
-import { type Cluster, lazyCluster } from '../../ts/index.js'
-import { extendLeases, PATIENT, startSteadyMember } from '../support/steady.js'
-import { until } from '../support/until.js'
-import { type Application, type Context, HOSTS } from './member-phases/hosts.js'
+import { type Cluster, lazyCluster } from '../../ts/index.ts'
+import { extendLeases, PATIENT, startSteadyMember } from '../support/steady.ts'
+import { until } from '../support/until.ts'
+import { type Application, type Context, HOSTS } from './member-phases/hosts.ts'
 
 // Next.js and OpenTelemetry keep their state in the process.
 const test = anyTest.serial

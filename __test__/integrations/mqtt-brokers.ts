@@ -3,12 +3,12 @@ import { type AddressInfo, createServer } from 'node:net'
 import { Aedes, type AedesOptions } from 'aedes'
 import ava, { type ExecutionContext } from 'ava'
 import { connect, type IClientOptions, type IPublishPacket, type MqttClient } from 'mqtt'
-import type { ClusterSource } from '../../ts/any-cluster.js'
+import type { ClusterSource } from '../../ts/any-cluster.ts'
 import {
   HearsayEmitter,
   HearsayPersistence,
   type PersistenceOptions,
-} from '../../ts/integrations/mqemitter.js'
+} from '../../ts/integrations/mqemitter.ts'
 
 /** Declares a test that needs aedes 2. It goes by the version, so that a renamed method skips nothing. */
 export const mqtt5Test = Number.parseInt(Reflect.get(new Aedes(), 'version'), 10) >= 2 ? ava : ava.skip

@@ -6,19 +6,19 @@ import { runInNewContext } from 'node:vm'
 import { Aedes, type AedesOptions } from 'aedes'
 import test, { type ExecutionContext } from 'ava'
 import mqtt, { connectAsync, type IClientOptions, type MqttClient } from 'mqtt'
-import type { Cluster } from '../../ts/index.js'
-import { values } from '../../ts/integrations/common/values.js'
+import type { Cluster } from '../../ts/index.ts'
+import { values } from '../../ts/integrations/common/values.ts'
 import {
   HearsayEmitter,
   HearsayPersistence,
   type PersistenceOptions,
-} from '../../ts/integrations/mqemitter.js'
-import { createTopicMatcher, TopicTree } from '../../ts/integrations/mqtt/topic-tree.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { seeded } from '../support/seeded.js'
-import { staggerTests } from '../support/stagger.js'
-import { countCalls, mostPerTurn } from '../support/turns.js'
-import { until } from '../support/until.js'
+} from '../../ts/integrations/mqemitter.ts'
+import { createTopicMatcher, TopicTree } from '../../ts/integrations/mqtt/topic-tree.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { seeded } from '../support/seeded.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { countCalls, mostPerTurn } from '../support/turns.ts'
+import { until } from '../support/until.ts'
 
 process.removeAllListeners('warning')
 

@@ -1,13 +1,13 @@
 import { Readable } from 'node:stream'
 import test from 'ava'
 import mqemitter from 'mqemitter'
-import { type Cluster, lazyCluster } from '../../ts/index.js'
-import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
-import { currentMember } from '../../ts/lazy-cluster.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, startSteadyMember } from '../support/steady.js'
-import { until } from '../support/until.js'
-import { mqtt5Test, startBroker } from './mqtt-brokers.js'
+import { type Cluster, lazyCluster } from '../../ts/index.ts'
+import { HearsayEmitter } from '../../ts/integrations/mqemitter.ts'
+import { currentMember } from '../../ts/lazy-cluster.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, startSteadyMember } from '../support/steady.ts'
+import { until } from '../support/until.ts'
+import { mqtt5Test, startBroker } from './mqtt-brokers.ts'
 
 const will = { topic: 'status', payload: 'offline', qos: 1 } as const
 const STOPPED = { code: 'ERR_HEARSAY_STOPPED' }

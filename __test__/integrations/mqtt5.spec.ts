@@ -1,13 +1,13 @@
 import { once } from 'node:events'
 import type { ExecutionContext } from 'ava'
 import type { IClientOptions } from 'mqtt'
-import { type Cluster, HearsayError } from '../../ts/index.js'
-import { values } from '../../ts/integrations/common/values.js'
-import type { PersistenceOptions } from '../../ts/integrations/mqemitter.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
-import { type Broker, type Device, mqtt5Test, startBroker } from './mqtt-brokers.js'
+import { type Cluster, HearsayError } from '../../ts/index.ts'
+import { values } from '../../ts/integrations/common/values.ts'
+import type { PersistenceOptions } from '../../ts/integrations/mqemitter.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
+import { type Broker, type Device, mqtt5Test, startBroker } from './mqtt-brokers.ts'
 
 const HOUR = 3_600
 

@@ -11,20 +11,20 @@ import test from 'ava'
 import { firstValueFrom } from 'rxjs'
 import { Server } from 'socket.io'
 import { io } from 'socket.io-client'
-import { installedVersion } from '../../ts/common/supported.js'
-import { Cluster, lazyCluster } from '../../ts/index.js'
-import { HearsayModule, type HearsayModuleOptions } from '../../ts/integrations/nestjs.js'
+import { installedVersion } from '../../ts/common/supported.ts'
+import { Cluster, lazyCluster } from '../../ts/index.ts'
+import { HearsayModule, type HearsayModuleOptions } from '../../ts/integrations/nestjs.ts'
 import {
   HearsayClient,
   type HearsayContext,
   HearsayServer,
-} from '../../ts/integrations/nestjs-microservices.js'
-import { HearsayIoAdapter } from '../../ts/integrations/nestjs-websockets.js'
-import { runCoordinator } from '../../ts/integrations/node-cron.js'
-import { createAdapter } from '../../ts/integrations/socket-io.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, extendLeases } from '../support/steady.js'
-import { until } from '../support/until.js'
+} from '../../ts/integrations/nestjs-microservices.ts'
+import { HearsayIoAdapter } from '../../ts/integrations/nestjs-websockets.ts'
+import { runCoordinator } from '../../ts/integrations/node-cron.ts'
+import { createAdapter } from '../../ts/integrations/socket-io.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, extendLeases } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const timeoutMs = 100_000
 const QUIET = { logger: false, abortOnError: false, forceCloseConnections: true } as const

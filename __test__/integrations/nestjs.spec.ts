@@ -15,21 +15,21 @@ import {
   throwError,
   toArray,
 } from 'rxjs'
-import { Cluster, type HearsayError } from '../../ts/index.js'
-import { values } from '../../ts/integrations/common/values.js'
-import { HearsayModule } from '../../ts/integrations/nestjs.js'
+import { Cluster, type HearsayError } from '../../ts/index.ts'
+import { values } from '../../ts/integrations/common/values.ts'
+import { HearsayModule } from '../../ts/integrations/nestjs.ts'
 import {
   HearsayClient,
   type HearsayContext,
   HearsayServer,
   type ServerOptions,
-} from '../../ts/integrations/nestjs-microservices.js'
-import { roundTripsOf } from '../../ts/internals.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.js'
-import { countCalls } from '../support/turns.js'
-import { until } from '../support/until.js'
+} from '../../ts/integrations/nestjs-microservices.ts'
+import { roundTripsOf } from '../../ts/internals.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, OUTLASTS_STALL_MS, PATIENT } from '../support/steady.ts'
+import { countCalls } from '../support/turns.ts'
+import { until } from '../support/until.ts'
 
 /** Starts a microservice in the way that NestJS does. */
 async function serve(

@@ -1,12 +1,12 @@
 import { promisify } from 'node:util'
 import test from 'ava'
 import { createStorage } from 'unstorage'
-import { Cluster } from '../../ts/index.js'
-import { HearsaySessions } from '../../ts/integrations/express-session.js'
-import type { Broker } from '../../ts/integrations/mqtt/packets.js'
-import { HearsayPersistence } from '../../ts/integrations/mqtt/persistence.js'
-import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
-import { hearsayDriver } from '../../ts/integrations/unstorage.js'
+import { Cluster } from '../../ts/index.ts'
+import { HearsaySessions } from '../../ts/integrations/express-session.ts'
+import type { Broker } from '../../ts/integrations/mqtt/packets.ts'
+import { HearsayPersistence } from '../../ts/integrations/mqtt/persistence.ts'
+import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.ts'
+import { hearsayDriver } from '../../ts/integrations/unstorage.ts'
 
 /** Reads from each integration that stores its data in the shared state. */
 async function readAll(cluster: Cluster): Promise<unknown[]> {

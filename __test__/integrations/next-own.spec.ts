@@ -1,7 +1,7 @@
 import test from 'ava'
-import { type Dates, dated } from '../../ts/cache/next/static.js'
-import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.js'
-import { until } from '../support/until.js'
+import { type Dates, dated } from '../../ts/cache/next/static.ts'
+import { CacheHandler, shareTags, withHearsay } from '../../ts/integrations/next.ts'
+import { until } from '../support/until.ts'
 
 /** Waits for the wall clock to advance, so that the next call gets a later timestamp. */
 function nextMillisecond(): Promise<void> {

@@ -1,10 +1,10 @@
 import test from 'ava'
-import { nativeOf } from '../../ts/addon/natives.js'
-import { type Cache, cache, nextUseCacheHandler } from '../../ts/cache/index.js'
-import { SharedTags } from '../../ts/cache/next/tags.js'
-import { Cluster } from '../../ts/index.js'
-import { child } from '../support/child.js'
-import { until } from '../support/until.js'
+import { nativeOf } from '../../ts/addon/natives.ts'
+import { type Cache, cache, nextUseCacheHandler } from '../../ts/cache/index.ts'
+import { SharedTags } from '../../ts/cache/next/tags.ts'
+import { Cluster } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
+import { until } from '../support/until.ts'
 
 test.serial("a failed read of 'use cache' is a miss", async (t) => {
   await using cluster = await Cluster.start()

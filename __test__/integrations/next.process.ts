@@ -1,9 +1,9 @@
 // An application instance with a tag-sharing cache handler, but without Next.js itself.
 
-import type { NextCacheHandler } from '../../ts/cache/next/static.js'
-import { nextUseCacheHandler } from '../../ts/cache/next/use-cache.js'
-import { Cluster, type ClusterOptions, lazyCluster } from '../../ts/index.js'
-import { CacheHandler, getCluster, setCluster, shareTags, withHearsay } from '../../ts/integrations/next.js'
+import type { NextCacheHandler } from '../../ts/cache/next/static.ts'
+import { nextUseCacheHandler } from '../../ts/cache/next/use-cache.ts'
+import { Cluster, type ClusterOptions, lazyCluster } from '../../ts/index.ts'
+import { CacheHandler, getCluster, setCluster, shareTags, withHearsay } from '../../ts/integrations/next.ts'
 import { answer } from '../support/calls.mjs'
 
 const pages = new Map<string, { tags: string[]; text: string; madeAt: number }>()

@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { MemberProcess } from '../support/member-process.mjs'
-import { unix } from '../support/signals.js'
-import { until } from '../support/until.js'
+import { unix } from '../support/signals.ts'
+import { until } from '../support/until.ts'
 
 const instance = (t: ExecutionContext, env: NodeJS.ProcessEnv): Promise<MemberProcess> =>
   MemberProcess.forTest(t, new URL('./next.process.ts', import.meta.url), env)

@@ -3,11 +3,11 @@ import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
 import test, { type ExecutionContext } from 'ava'
 import cron, { type ScheduledTask, type TaskFn } from 'node-cron'
-import type { Cluster } from '../../ts/index.js'
-import { type RunCoordinator, runCoordinator } from '../../ts/integrations/node-cron.js'
-import { gate } from '../support/gate.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { type RunCoordinator, runCoordinator } from '../../ts/integrations/node-cron.ts'
+import { gate } from '../support/gate.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const TASK_FILE = fileURLToPath(new URL('./node-cron-background.task.mjs', import.meta.url))
 const timeoutMs = 600_000

@@ -1,8 +1,8 @@
 // A server that runs a distributed task every second.
 import { setTimeout as sleep } from 'node:timers/promises'
 import cron from 'node-cron'
-import { Cluster } from '../../ts/index.js'
-import { runCoordinator } from '../../ts/integrations/node-cron.js'
+import { Cluster } from '../../ts/index.ts'
+import { runCoordinator } from '../../ts/integrations/node-cron.ts'
 import { answer } from '../support/calls.mjs'
 
 const runs: string[] = []

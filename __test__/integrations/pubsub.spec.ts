@@ -2,12 +2,12 @@ import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { buildSchema, type ExecutionResult, parse, subscribe } from 'graphql'
 import type { Message } from 'mqemitter'
-import type { Cluster } from '../../ts/index.js'
-import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
-import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import type { Cluster } from '../../ts/index.ts'
+import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.ts'
+import { HearsayEmitter } from '../../ts/integrations/mqemitter.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster } from '../support/steady.ts'
 
 type Listener = (message: Message, done: () => void) => void
 

@@ -1,12 +1,12 @@
 import test from 'ava'
-import { type Cluster, HearsayError } from '../../ts/index.js'
-import type { Count, CountRequest } from '../../ts/integrations/rate-limit/counts.js'
-import { HearsayStore } from '../../ts/integrations/rate-limit.js'
-import { responsivenessOf } from '../../ts/internals.js'
-import type { TestCluster } from '../../ts/testing.js'
-import { slowClock } from '../support/slow-clock.js'
-import { createSteadyCluster, PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { type Cluster, HearsayError } from '../../ts/index.ts'
+import type { Count, CountRequest } from '../../ts/integrations/rate-limit/counts.ts'
+import { HearsayStore } from '../../ts/integrations/rate-limit.ts'
+import { responsivenessOf } from '../../ts/internals.ts'
+import type { TestCluster } from '../../ts/testing.ts'
+import { slowClock } from '../support/slow-clock.ts'
+import { createSteadyCluster, PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const HIT = { act: 'add', windowMs: 600_000, max: 0, over: 'nothing' }
 

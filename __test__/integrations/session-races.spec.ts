@@ -1,14 +1,14 @@
 // Session changes that race on different servers.
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { type Sessions, sessionsOf } from '../../ts/integrations/common/sessions.js'
-import { hostOf } from '../../ts/state/state.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { gate } from '../support/gate.js'
-import { slowClock } from '../support/slow-clock.js'
-import { staggerTests } from '../support/stagger.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { type Sessions, sessionsOf } from '../../ts/integrations/common/sessions.ts'
+import { hostOf } from '../../ts/state/state.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { gate } from '../support/gate.ts'
+import { slowClock } from '../support/slow-clock.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { until } from '../support/until.ts'
 
 const HOUR_MS = 3_600_000
 const PATIENT_MS = 20_000

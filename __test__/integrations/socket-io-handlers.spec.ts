@@ -2,11 +2,11 @@
 import { once } from 'node:events'
 import test, { type ExecutionContext } from 'ava'
 import type { Namespace } from 'socket.io'
-import type { Cluster } from '../../ts/index.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { type ChatServer, ChatUser, chatServer, settle } from '../support/socket-io.js'
-import { staggerTests } from '../support/stagger.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { type ChatServer, ChatUser, chatServer, settle } from '../support/socket-io.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { until } from '../support/until.ts'
 
 async function start(t: ExecutionContext, count: number): Promise<[ChatServer, ChatServer]> {
   const tc = await createPatientCluster(count)

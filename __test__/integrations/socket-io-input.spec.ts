@@ -8,11 +8,11 @@ import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 import { Server, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
-import type { Cluster } from '../../ts/index.js'
-import { createAdapter } from '../../ts/integrations/socket-io.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { installed } from '../support/installed.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { createAdapter } from '../../ts/integrations/socket-io.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { installed } from '../support/installed.ts'
+import { until } from '../support/until.ts'
 
 const warnings: string[] = []
 process.removeAllListeners('warning').on('warning', ({ message }) => warnings.push(message))

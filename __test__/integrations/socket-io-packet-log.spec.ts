@@ -1,16 +1,16 @@
 import test from 'ava'
-import { performance } from '../../ts/common/timers.js'
-import { createHandover } from '../../ts/integrations/socket-io/recovery/handover.js'
-import { PacketLog } from '../../ts/integrations/socket-io/recovery/packet-log.js'
-import { Recovery } from '../../ts/integrations/socket-io/recovery/recovery.js'
-import { SessionStore } from '../../ts/integrations/socket-io/recovery/session-store.js'
-import { Trail } from '../../ts/integrations/socket-io/recovery/trail.js'
+import { performance } from '../../ts/common/timers.ts'
+import { createHandover } from '../../ts/integrations/socket-io/recovery/handover.ts'
+import { PacketLog } from '../../ts/integrations/socket-io/recovery/packet-log.ts'
+import { Recovery } from '../../ts/integrations/socket-io/recovery/recovery.ts'
+import { SessionStore } from '../../ts/integrations/socket-io/recovery/session-store.ts'
+import { Trail } from '../../ts/integrations/socket-io/recovery/trail.ts'
 import {
   type DisconnectedSession,
   offsetOf,
   parseResumeRequest,
-} from '../../ts/integrations/socket-io/recovery/wire.js'
-import { until } from '../support/until.js'
+} from '../../ts/integrations/socket-io/recovery/wire.ts'
+import { until } from '../support/until.ts'
 
 // Freeze the clock. Recovery compares ages, so a pause between two calls would change its results.
 let now = 0

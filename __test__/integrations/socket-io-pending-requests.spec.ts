@@ -1,5 +1,5 @@
 import test from 'ava'
-import { PendingRequests } from '../../ts/integrations/socket-io/answers.js'
+import { PendingRequests } from '../../ts/integrations/socket-io/answers.ts'
 
 test('request() completes when every server has responded or been removed', (t) => {
   const requests = new PendingRequests()

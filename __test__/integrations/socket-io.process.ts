@@ -2,8 +2,8 @@
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { Server } from 'socket.io'
-import { Cluster } from '../../ts/index.js'
-import { createAdapter } from '../../ts/integrations/socket-io.js'
+import { Cluster } from '../../ts/index.ts'
+import { createAdapter } from '../../ts/integrations/socket-io.ts'
 import { answer } from '../support/calls.mjs'
 
 const cluster = await Cluster.start({ profile: 'local', seeds: [process.env.SEED ?? ''] })

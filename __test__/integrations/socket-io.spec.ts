@@ -5,17 +5,17 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
-import { performance } from '../../ts/common/timers.js'
-import { Cluster, type Member } from '../../ts/index.js'
+import { performance } from '../../ts/common/timers.ts'
+import { Cluster, type Member } from '../../ts/index.ts'
 import {
   type AdapterOptions,
   type ClusterWideAdapter,
   createAdapter,
-} from '../../ts/integrations/socket-io.js'
+} from '../../ts/integrations/socket-io.ts'
 import { MemberProcess } from '../support/member-process.mjs'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 /** No server times out during a test, so only member events can remove one. */
 const SLOW: AdapterOptions = {

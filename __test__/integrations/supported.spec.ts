@@ -2,10 +2,10 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join, posix } from 'node:path'
 import test from 'ava'
-import { explainBundled } from '../../ts/addon/platform.js'
-import { checkVersionRange, HOSTS, installedVersion } from '../../ts/common/supported.js'
+import { explainBundled } from '../../ts/addon/platform.ts'
+import { checkVersionRange, HOSTS, installedVersion } from '../../ts/common/supported.ts'
 import { HOST_TESTS } from '../package/host-tests.mjs'
-import { listingsIn, read } from '../package/listings/manual.js'
+import { listingsIn, read } from '../package/listings/manual.ts'
 
 const range = ['4.4.0', '6.0.0'] as const
 

@@ -1,11 +1,11 @@
 // The integrations' expired and deleted keys are removed from the state soon after their TTL.
 import { promisify } from 'node:util'
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { hearsayStorage } from '../../ts/integrations/better-auth.js'
-import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
-import { hearsayDriver } from '../../ts/integrations/unstorage.js'
-import { createTestCluster } from '../../ts/testing.js'
+import type { Cluster } from '../../ts/index.ts'
+import { hearsayStorage } from '../../ts/integrations/better-auth.ts'
+import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.ts'
+import { hearsayDriver } from '../../ts/integrations/unstorage.ts'
+import { createTestCluster } from '../../ts/testing.ts'
 import { until } from '../support/until.mjs'
 
 /** Waits until each member has exactly these numbers of keys and tombstones. */

@@ -8,39 +8,39 @@ import { Aedes } from 'aedes'
 import test from 'ava'
 import { interval, lastValueFrom, map, take, toArray } from 'rxjs'
 import { Server } from 'socket.io'
-import { cache } from '../../ts/cache/index.js'
-import { AbortError } from '../../ts/common/errors.js'
-import { outsideTrace } from '../../ts/common/untraced.js'
-import { counters } from '../../ts/counters/index.js'
-import { Cluster, HearsayError, lazyCluster } from '../../ts/index.js'
-import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
-import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
-import { HearsayEmitter, HearsayPersistence } from '../../ts/integrations/mqemitter.js'
-import { HearsayModule } from '../../ts/integrations/nestjs.js'
-import { HearsayClient, HearsayServer } from '../../ts/integrations/nestjs-microservices.js'
-import { instrument } from '../../ts/integrations/opentelemetry.js'
-import { HearsayEvents } from '../../ts/integrations/pubsub.js'
-import { createAdapter } from '../../ts/integrations/socket-io.js'
-import { leaveNow } from '../../ts/operation/leave-now.js'
-import { presence } from '../../ts/presence/index.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, startSteadyMember } from '../support/steady.js'
+import { cache } from '../../ts/cache/index.ts'
+import { AbortError } from '../../ts/common/errors.ts'
+import { outsideTrace } from '../../ts/common/untraced.ts'
+import { counters } from '../../ts/counters/index.ts'
+import { Cluster, HearsayError, lazyCluster } from '../../ts/index.ts'
+import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.ts'
+import { HearsayDocuments } from '../../ts/integrations/hocuspocus.ts'
+import { HearsayEmitter, HearsayPersistence } from '../../ts/integrations/mqemitter.ts'
+import { HearsayModule } from '../../ts/integrations/nestjs.ts'
+import { HearsayClient, HearsayServer } from '../../ts/integrations/nestjs-microservices.ts'
+import { instrument } from '../../ts/integrations/opentelemetry.ts'
+import { HearsayEvents } from '../../ts/integrations/pubsub.ts'
+import { createAdapter } from '../../ts/integrations/socket-io.ts'
+import { leaveNow } from '../../ts/operation/leave-now.ts'
+import { presence } from '../../ts/presence/index.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, startSteadyMember } from '../support/steady.ts'
 import { startTracingSdk } from '../support/tracing-sdk.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 const load = (entry: string) => createRequire(import.meta.url)(`../../dist/${entry}.cjs`)
-const copy: typeof import('../../ts/index.js') &
-  typeof import('../../ts/cache/index.js') &
-  typeof import('../../ts/counters/index.js') &
-  typeof import('../../ts/presence/index.js') &
-  typeof import('../../ts/integrations/graphql-subscriptions.js') &
-  typeof import('../../ts/integrations/hocuspocus.js') &
-  typeof import('../../ts/integrations/mqemitter.js') &
-  typeof import('../../ts/integrations/nestjs.js') &
-  typeof import('../../ts/integrations/nestjs-microservices.js') &
-  typeof import('../../ts/integrations/socket-io.js') &
-  typeof import('../../ts/integrations/opentelemetry.js') &
-  typeof import('../../ts/integrations/pubsub.js') = {
+const copy: typeof import('../../ts/index.ts') &
+  typeof import('../../ts/cache/index.ts') &
+  typeof import('../../ts/counters/index.ts') &
+  typeof import('../../ts/presence/index.ts') &
+  typeof import('../../ts/integrations/graphql-subscriptions.ts') &
+  typeof import('../../ts/integrations/hocuspocus.ts') &
+  typeof import('../../ts/integrations/mqemitter.ts') &
+  typeof import('../../ts/integrations/nestjs.ts') &
+  typeof import('../../ts/integrations/nestjs-microservices.ts') &
+  typeof import('../../ts/integrations/socket-io.ts') &
+  typeof import('../../ts/integrations/opentelemetry.ts') &
+  typeof import('../../ts/integrations/pubsub.ts') = {
   ...load('index'),
   ...load('cache/index'),
   ...load('counters/index'),

@@ -1,12 +1,12 @@
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { createStorage, type Storage } from 'unstorage'
-import { type Cache, cache } from '../../ts/cache/index.js'
-import { Cluster } from '../../ts/index.js'
-import { type DriverOptions, hearsayDriver } from '../../ts/integrations/unstorage.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { type Cache, cache } from '../../ts/cache/index.ts'
+import { Cluster } from '../../ts/index.ts'
+import { type DriverOptions, hearsayDriver } from '../../ts/integrations/unstorage.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 /** The driver options for each kind of backing store. */
 const PLACES: Readonly<Record<string, (cluster: Cluster) => DriverOptions>> = {

@@ -1,7 +1,7 @@
 import test from 'ava'
-import { decode } from '../../ts/common/codec.js'
-import { hostNumber } from '../../ts/integrations/common/host-number.js'
-import { values } from '../../ts/integrations/common/values.js'
+import { decode } from '../../ts/common/codec.ts'
+import { hostNumber } from '../../ts/integrations/common/host-number.ts'
+import { values } from '../../ts/integrations/common/values.ts'
 
 const roundTrip = (value: unknown): unknown => values.decode(values.encode(value))
 

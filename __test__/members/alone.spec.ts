@@ -1,9 +1,9 @@
 import test from 'ava'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
-import { child } from '../support/child.js'
-import { hearsay } from '../support/cli.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
+import { hearsay } from '../support/cli.ts'
 import { freeAddress, freePort, holdPort } from '../support/ports.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 /** Nothing is sent there, because a socket bound to loopback cannot reach other hosts. */
 const REMOTE = '192.0.2.1:7946'

@@ -1,7 +1,7 @@
 import test from 'ava'
-import { Cluster, HearsayError } from '../../ts/index.js'
-import { awaitArrivingState } from '../../ts/members/arriving-state.js'
-import { faults } from '../../ts/testing.js'
+import { Cluster, HearsayError } from '../../ts/index.ts'
+import { awaitArrivingState } from '../../ts/members/arriving-state.ts'
+import { faults } from '../../ts/testing.ts'
 
 /** Returns how often the wait asked for readiness, if the page count grows as listed and readiness never comes. */
 async function countWaits(pages: number[]): Promise<number> {

@@ -1,13 +1,13 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { Cluster, type HearsayError, type Member, type Problem } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { child } from '../support/child.js'
+import { Cluster, type HearsayError, type Member, type Problem } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { child } from '../support/child.ts'
 import { freePort } from '../support/ports.mjs'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, OUTLASTS_STALL_MS, PATIENT, startSteadyMember } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, OUTLASTS_STALL_MS, PATIENT, startSteadyMember } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 staggerTests()
 

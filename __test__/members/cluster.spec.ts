@@ -1,12 +1,12 @@
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import test from 'ava'
-import { Cluster, type ClusterEvent, HearsayError, type Member } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
+import { Cluster, type ClusterEvent, HearsayError, type Member } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
 import { freeAddress } from '../support/ports.mjs'
-import { staggerTests } from '../support/stagger.js'
-import { startSteadyMember } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { staggerTests } from '../support/stagger.ts'
+import { startSteadyMember } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 staggerTests()
 

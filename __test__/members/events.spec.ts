@@ -8,15 +8,15 @@ import {
   readKeys,
   readMember,
   readMembers,
-} from '../../ts/addon/packed.js'
-import { Log } from '../../ts/common/log.js'
-import { Stream, type StreamOptions } from '../../ts/common/stream.js'
-import type { Cluster } from '../../ts/index.js'
-import { Announcer } from '../../ts/members/announcer.js'
-import { type ClusterEvents, type Lagged, toClusterEvent } from '../../ts/members/events.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { until } from '../support/until.js'
+} from '../../ts/addon/packed.ts'
+import { Log } from '../../ts/common/log.ts'
+import { Stream, type StreamOptions } from '../../ts/common/stream.ts'
+import type { Cluster } from '../../ts/index.ts'
+import { Announcer } from '../../ts/members/announcer.ts'
+import { type ClusterEvents, type Lagged, toClusterEvent } from '../../ts/members/events.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { until } from '../support/until.ts'
 
 function stream(options: Partial<StreamOptions<string, string>> = {}) {
   const seen = { dropped: 0, closed: 0 }

@@ -1,11 +1,11 @@
 import { once } from 'node:events'
 import test from 'ava'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
-import { faults } from '../../ts/testing.js'
-import { type ChildOptions, child } from '../support/child.js'
-import { staggerTests } from '../support/stagger.js'
-import { PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
+import { faults } from '../../ts/testing.ts'
+import { type ChildOptions, child } from '../support/child.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const ends = test.macro(async (t, script: string, stdout: string) => {
   const ended = await child(script)

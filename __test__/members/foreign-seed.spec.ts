@@ -1,8 +1,8 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import test, { type ExecutionContext } from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { until } from '../support/until.js'
+import { Cluster } from '../../ts/index.ts'
+import { until } from '../support/until.ts'
 
 for (const [title, serve, expected] of [
   ['a proxy without a backend', (socket: Socket) => socket.destroy(), /a proxy listens there/],

@@ -1,8 +1,8 @@
 import test from 'ava'
-import type { ClusterOptions } from '../../ts/index.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { ClusterOptions } from '../../ts/index.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const variants: Record<string, NonNullable<ClusterOptions['gossip']>> = {
   push: { style: 'push', flush: true },

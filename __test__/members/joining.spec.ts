@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { Cluster, type Problem } from '../../ts/index.js'
+import { Cluster, type Problem } from '../../ts/index.ts'
 import { freeAddress } from '../support/ports.mjs'
-import { PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 /** Polls until `cluster` has a problem with `code`, and returns it. */
 async function problem(cluster: Cluster, code: string): Promise<Problem> {

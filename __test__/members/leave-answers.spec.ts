@@ -6,11 +6,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { child } from '../support/child.js'
-import { gate } from '../support/gate.js'
-import { startBehind, startRecorder } from '../support/recorder.js'
-import { until } from '../support/until.js'
+import { Cluster } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
+import { gate } from '../support/gate.ts'
+import { startBehind, startRecorder } from '../support/recorder.ts'
+import { until } from '../support/until.ts'
 
 const PAST_GRACE_MS = 2_000
 const long = { timeoutMs: 60_000 }

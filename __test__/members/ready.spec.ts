@@ -5,12 +5,12 @@ import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
-import { Joining } from '../../ts/members/joining.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
+import { Joining } from '../../ts/members/joining.ts'
 import { freeAddress } from '../support/ports.mjs'
-import { staggerTests } from '../support/stagger.js'
-import { extendLeases, PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { staggerTests } from '../support/stagger.ts'
+import { extendLeases, PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 extendLeases()
 staggerTests()

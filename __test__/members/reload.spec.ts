@@ -1,6 +1,6 @@
 import test from 'ava'
-import { logEvent } from '../../ts/members/log-records.js'
-import { child } from '../support/child.js'
+import { logEvent } from '../../ts/members/log-records.ts'
+import { child } from '../support/child.ts'
 import { freeAddress } from '../support/ports.mjs'
 
 const reloads = async (between: string) => `

@@ -1,7 +1,7 @@
-import '../support/virtual-time.js'
+import '../support/virtual-time.ts'
 import test from 'ava'
-import { Joining } from '../../ts/members/joining.js'
-import { Loop } from '../support/virtual-time.js'
+import { Joining } from '../../ts/members/joining.ts'
+import { Loop } from '../support/virtual-time.ts'
 
 const NO_LEAVES = { isLastMember: false, toleratesAbsentSeeds: false, mayHaveHadLeave: false }
 

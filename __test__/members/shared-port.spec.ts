@@ -1,11 +1,11 @@
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { seedCensusOf } from '../../ts/internals.js'
-import { child } from '../support/child.js'
+import { Cluster } from '../../ts/index.ts'
+import { seedCensusOf } from '../../ts/internals.ts'
+import { child } from '../support/child.ts'
 import { freePort } from '../support/ports.mjs'
-import { staggerTests } from '../support/stagger.js'
-import { extendLeases } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { staggerTests } from '../support/stagger.ts'
+import { extendLeases } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 extendLeases()
 staggerTests()

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { child } from '../support/child.js'
+import { child } from '../support/child.ts'
 
 const worker = (body: string) => `
   import { Worker } from 'node:worker_threads'

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import type { Caller, Cluster } from '../../ts/index.js'
-import { Inbound } from '../../ts/messages/inbound.js'
-import { createSteadyCluster, PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Caller, Cluster } from '../../ts/index.ts'
+import { Inbound } from '../../ts/messages/inbound.ts'
+import { createSteadyCluster, PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 const range = (length: number): number[] => Array.from({ length }, (_, n) => n)

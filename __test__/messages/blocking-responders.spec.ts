@@ -1,12 +1,12 @@
 import test from 'ava'
-import { nativeOf } from '../../ts/addon/natives.js'
-import { afterPendingReads } from '../../ts/common/timers.js'
-import type { Cluster } from '../../ts/index.js'
-import { Dispatcher } from '../../ts/messages/dispatcher.js'
-import { TurnLimit } from '../../ts/messages/pacing.js'
-import { ReadPause } from '../../ts/messages/read-pause.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { nativeOf } from '../../ts/addon/natives.ts'
+import { afterPendingReads } from '../../ts/common/timers.ts'
+import type { Cluster } from '../../ts/index.ts'
+import { Dispatcher } from '../../ts/messages/dispatcher.ts'
+import { TurnLimit } from '../../ts/messages/pacing.ts'
+import { ReadPause } from '../../ts/messages/read-pause.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const PATIENT = { timeoutMs: 60_000 }
 const ignore = (): void => {}

@@ -1,13 +1,13 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { Cluster, type Lagged } from '../../ts/index.js'
-import { Flusher } from '../../ts/messages/flusher.js'
-import type { NativeCluster } from '../../ts/native.js'
-import { child } from '../support/child.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION, OUTLASTS_STALL_MS } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { Cluster, type Lagged } from '../../ts/index.ts'
+import { Flusher } from '../../ts/messages/flusher.ts'
+import type { NativeCluster } from '../../ts/native.ts'
+import { child } from '../support/child.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, DEFAULT_DETECTION, OUTLASTS_STALL_MS } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 /** For waits that must succeed. On a loaded machine, the default timeout can pass first. */
 const patient = { timeoutMs: 60_000 }

@@ -1,6 +1,6 @@
 import test from 'ava'
-import { responderError } from '../../ts/messages/cause.js'
-import { startSteadyMember } from '../support/steady.js'
+import { responderError } from '../../ts/messages/cause.ts'
+import { startSteadyMember } from '../support/steady.ts'
 
 const fieldsOf = (error: Error | undefined) => {
   const { name, message, code } = (error?.cause ?? {}) as { name?: string; message?: string; code?: unknown }

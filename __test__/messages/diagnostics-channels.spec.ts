@@ -1,8 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { tracingChannel } from 'node:diagnostics_channel'
 import test, { type ExecutionContext } from 'ava'
-import type { TraceEvent } from '../../ts/index.js'
-import { startSteadyMember } from '../support/steady.js'
+import type { TraceEvent } from '../../ts/index.ts'
+import { startSteadyMember } from '../support/steady.ts'
 
 const PHASES = ['start', 'end', 'asyncStart', 'asyncEnd', 'error'] as const
 

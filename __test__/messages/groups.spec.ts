@@ -1,11 +1,11 @@
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { internalsOf } from '../../ts/internals.js'
-import type { TestCluster } from '../../ts/testing.js'
-import { gate } from '../support/gate.js'
-import { slowClock } from '../support/slow-clock.js'
-import { createSteadyCluster, DEFAULT_DETECTION, PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { internalsOf } from '../../ts/internals.ts'
+import type { TestCluster } from '../../ts/testing.ts'
+import { gate } from '../support/gate.ts'
+import { slowClock } from '../support/slow-clock.ts'
+import { createSteadyCluster, DEFAULT_DETECTION, PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 test('queued requests do not run after the member has stopped', async (t) => {
   await using tc = await createSteadyCluster(2, DEFAULT_DETECTION)

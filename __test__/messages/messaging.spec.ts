@@ -3,11 +3,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { child } from '../support/child.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { Cluster } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const numbers = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, n) => from + n)
 

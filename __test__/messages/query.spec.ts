@@ -1,9 +1,9 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import test from 'ava'
-import type { Answer, Cluster } from '../../ts/index.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, OUTLASTS_STALL_MS } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Answer, Cluster } from '../../ts/index.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, OUTLASTS_STALL_MS } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
   const list: Answer[] = []

@@ -1,8 +1,8 @@
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION, startSteadyMember } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, DEFAULT_DETECTION, startSteadyMember } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 staggerTests()
 

@@ -5,11 +5,11 @@ import { createRequire } from 'node:module'
 import { type AddressInfo, connect } from 'node:net'
 import { text } from 'node:stream/consumers'
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { routes } from '../../ts/operation/http/routes.js'
-import { keyId } from '../../ts/operation/operator/key-id.js'
-import { ask, collect, type Line } from '../support/http.js'
-import { staggerTests } from '../support/stagger.js'
+import { Cluster } from '../../ts/index.ts'
+import { routes } from '../../ts/operation/http/routes.ts'
+import { keyId } from '../../ts/operation/operator/key-id.ts'
+import { ask, collect, type Line } from '../support/http.ts'
+import { staggerTests } from '../support/stagger.ts'
 
 const [token, readToken] = ['token-that-may-change', 'token-that-may-only-read']
 const bearer = (secret: string) => ({ authorization: `Bearer ${secret}` })

@@ -1,12 +1,12 @@
 import { type IncomingMessage, request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import test from 'ava'
-import { counters } from '../../ts/counters/index.js'
-import { Cluster } from '../../ts/index.js'
-import { SPACES } from '../../ts/state/watchers.js'
-import { ask, collect, type Line } from '../support/http.js'
-import { staggerTests } from '../support/stagger.js'
-import { until } from '../support/until.js'
+import { counters } from '../../ts/counters/index.ts'
+import { Cluster } from '../../ts/index.ts'
+import { SPACES } from '../../ts/state/watchers.ts'
+import { ask, collect, type Line } from '../support/http.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { until } from '../support/until.ts'
 
 const [token, readToken] = ['token-that-may-change', 'token-that-may-only-read']
 const bearer = (secret: string) => ({ authorization: `Bearer ${secret}` })

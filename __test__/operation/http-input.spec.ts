@@ -1,9 +1,9 @@
 import { request } from 'node:http'
 import test from 'ava'
-import { nativeOf } from '../../ts/addon/natives.js'
-import { Cluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
+import { nativeOf } from '../../ts/addon/natives.ts'
+import { Cluster } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
 
 interface Answered {
   status: number

@@ -5,13 +5,13 @@ import test, { type ExecutionContext } from 'ava'
 // @ts-expect-error: its types are a package of their own
 import express from 'express'
 import fastify from 'fastify'
-import { Log } from '../../ts/common/log.js'
-import { Cluster, type HearsayError, type ListenOptions } from '../../ts/index.js'
-import { child } from '../support/child.js'
-import { ask } from '../support/http.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { Log } from '../../ts/common/log.ts'
+import { Cluster, type HearsayError, type ListenOptions } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
+import { ask } from '../support/http.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, DEFAULT_DETECTION } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 type Events = [type: string, data: Record<string, unknown>][]
 

@@ -1,28 +1,28 @@
 // What the HTTP API, the command line and the metrics say about jobs and rosters, on a member that uses neither.
 import { once } from 'node:events'
 import test from 'ava'
-import { attempt } from '../../ts/common/errors.js'
-import { KEPT_PREFIX } from '../../ts/coordination/lead-each/kept-lists.js'
-import type { Cluster, Held } from '../../ts/index.js'
-import { listJobs } from '../../ts/operation/operator/jobs.js'
-import { heldLocks } from '../../ts/operation/operator/locks.js'
-import { listRosters } from '../../ts/operation/operator/rosters.js'
-import { hostOf, State } from '../../ts/state/state.js'
-import { SPACES } from '../../ts/state/watchers.js'
-import { commandsOn } from '../support/backups.js'
-import { gate } from '../support/gate.js'
-import { ask } from '../support/http.js'
-import { untilSettled, withStorage } from '../support/roster.js'
-import { staggerTests } from '../support/stagger.js'
+import { attempt } from '../../ts/common/errors.ts'
+import { KEPT_PREFIX } from '../../ts/coordination/lead-each/kept-lists.ts'
+import type { Cluster, Held } from '../../ts/index.ts'
+import { listJobs } from '../../ts/operation/operator/jobs.ts'
+import { heldLocks } from '../../ts/operation/operator/locks.ts'
+import { listRosters } from '../../ts/operation/operator/rosters.ts'
+import { hostOf, State } from '../../ts/state/state.ts'
+import { SPACES } from '../../ts/state/watchers.ts'
+import { commandsOn } from '../support/backups.ts'
+import { gate } from '../support/gate.ts'
+import { ask } from '../support/http.ts'
+import { untilSettled, withStorage } from '../support/roster.ts'
+import { staggerTests } from '../support/stagger.ts'
 import {
   createSteadyCluster,
   DEFAULT_DETECTION,
   makeSteady,
   PATIENT,
   startSteadyMember,
-} from '../support/steady.js'
-import { until } from '../support/until.js'
-import { settleVoters } from '../support/voters.js'
+} from '../support/steady.ts'
+import { until } from '../support/until.ts'
+import { settleVoters } from '../support/voters.ts'
 
 type Three = [Cluster, Cluster, Cluster]
 

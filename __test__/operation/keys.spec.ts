@@ -1,13 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { Cluster, type HearsayError } from '../../ts/index.js'
-import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
-import { keyId } from '../../ts/operation/operator/key-id.js'
-import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { Cluster, type HearsayError } from '../../ts/index.ts'
+import { OPERATOR_TOPIC } from '../../ts/messages/topic.ts'
+import { keyId } from '../../ts/operation/operator/key-id.ts'
+import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const [OLD, NEW] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)] as const
 

@@ -2,12 +2,12 @@ import { chmodSync, mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { SPACES } from '../../ts/state/watchers.js'
-import { child } from '../support/child.js'
-import { ask, collect, type Line } from '../support/http.js'
-import { unix } from '../support/signals.js'
-import { until } from '../support/until.js'
+import { Cluster } from '../../ts/index.ts'
+import { SPACES } from '../../ts/state/watchers.ts'
+import { child } from '../support/child.ts'
+import { ask, collect, type Line } from '../support/http.ts'
+import { unix } from '../support/signals.ts'
+import { until } from '../support/until.ts'
 
 const modeOf = (path: string) => (statSync(path).mode & 0o777).toString(8)
 

@@ -26,20 +26,20 @@ import fastify from 'fastify'
 import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { WebSocket, WebSocketServer } from 'ws'
-import { Cluster, type Held } from '../../ts/index.js'
-import { internalsOf } from '../../ts/internals.js'
-import { type ClosableServer, defaultDelayMs } from '../../ts/operation/shutdown.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { gate } from '../support/gate.js'
-import { staggerTests } from '../support/stagger.js'
+import { Cluster, type Held } from '../../ts/index.ts'
+import { internalsOf } from '../../ts/internals.ts'
+import { type ClosableServer, defaultDelayMs } from '../../ts/operation/shutdown.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { gate } from '../support/gate.ts'
+import { staggerTests } from '../support/stagger.ts'
 import {
   createSteadyCluster,
   extendLeases,
   OUTLASTS_STALL_MS,
   PATIENT,
   startSteadyMember,
-} from '../support/steady.js'
-import { until } from '../support/until.js'
+} from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 extendLeases()
 staggerTests()

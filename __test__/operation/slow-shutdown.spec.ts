@@ -1,13 +1,13 @@
 import test, { type ExecutionContext } from 'ava'
-import { cache } from '../../ts/cache/index.js'
-import { counters } from '../../ts/counters/index.js'
-import type { Cluster } from '../../ts/index.js'
-import { HearsayEvents } from '../../ts/integrations/pubsub.js'
-import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
-import { internalsOf } from '../../ts/internals.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { gate } from '../support/gate.js'
-import { until } from '../support/until.js'
+import { cache } from '../../ts/cache/index.ts'
+import { counters } from '../../ts/counters/index.ts'
+import type { Cluster } from '../../ts/index.ts'
+import { HearsayEvents } from '../../ts/integrations/pubsub.ts'
+import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.ts'
+import { internalsOf } from '../../ts/internals.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { gate } from '../support/gate.ts'
+import { until } from '../support/until.ts'
 
 const timeoutMs = 600_000
 const KEYS = Array.from({ length: 40 }, (_, index) => `key-${index}`)

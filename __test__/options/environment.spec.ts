@@ -1,6 +1,6 @@
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { environmentOptions, nameVariable } from '../../ts/options/environment.js'
+import { Cluster } from '../../ts/index.ts'
+import { environmentOptions, nameVariable } from '../../ts/options/environment.ts'
 
 test('variables are trimmed, and lists may have one item per line', (t) => {
   const env = {

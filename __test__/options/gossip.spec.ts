@@ -1,6 +1,6 @@
 import test from 'ava'
-import { nativeOptions } from '../../ts/options/addon.js'
-import { checkClusterOptions } from '../../ts/options/check.js'
+import { nativeOptions } from '../../ts/options/addon.ts'
+import { checkClusterOptions } from '../../ts/options/check.ts'
 
 /** The gossip settings that the engine gets for these options, as alternating names and values. */
 function settingsOf(gossip: object): string[] {

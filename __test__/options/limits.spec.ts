@@ -1,6 +1,6 @@
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { createSteadyCluster } from '../support/steady.js'
+import type { Cluster } from '../../ts/index.ts'
+import { createSteadyCluster } from '../support/steady.ts'
 
 const wait = { timeoutMs: 60_000 }
 const keys = (count: number): string[] => Array.from({ length: count }, (_, i) => `k${i}`)

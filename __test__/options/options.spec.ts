@@ -1,13 +1,13 @@
 import { readFileSync } from 'node:fs'
 import test from 'ava'
-import { closestName } from '../../ts/common/check.js'
-import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
-import { checkMemberFilter, tags } from '../../ts/common/member.js'
-import { checkWait } from '../../ts/common/wait.js'
-import { Cluster } from '../../ts/index.js'
-import { nativeOptions } from '../../ts/options/addon.js'
-import { checkClusterOptions, isLoopback, seedList } from '../../ts/options/check.js'
-import { PhiAccrualDetector } from '../../ts/tools/phi.js'
+import { closestName } from '../../ts/common/check.ts'
+import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.ts'
+import { checkMemberFilter, tags } from '../../ts/common/member.ts'
+import { checkWait } from '../../ts/common/wait.ts'
+import { Cluster } from '../../ts/index.ts'
+import { nativeOptions } from '../../ts/options/addon.ts'
+import { checkClusterOptions, isLoopback, seedList } from '../../ts/options/check.ts'
+import { PhiAccrualDetector } from '../../ts/tools/phi.ts'
 
 type Any = Parameters<typeof checkClusterOptions>[0]
 

@@ -1,12 +1,12 @@
 import test from 'ava'
-import { AbortError } from '../../ts/common/errors.js'
-import { Fallbacks } from '../../ts/common/fallbacks.js'
-import { NO_DELAY } from '../../ts/common/round-trips.js'
-import { Claims } from '../../ts/coordination/claim/claims.js'
-import { Cluster, lazyCluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { extendLeases } from '../support/steady.js'
+import { AbortError } from '../../ts/common/errors.ts'
+import { Fallbacks } from '../../ts/common/fallbacks.ts'
+import { NO_DELAY } from '../../ts/common/round-trips.ts'
+import { Claims } from '../../ts/coordination/claim/claims.ts'
+import { Cluster, lazyCluster } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { extendLeases } from '../support/steady.ts'
 
 extendLeases()
 

@@ -1,7 +1,7 @@
 import test from 'ava'
-import { Cluster, lazyCluster } from '../../ts/index.js'
-import { environmentOptions, nameVariable } from '../../ts/options/environment.js'
-import { hearsay } from '../support/cli.js'
+import { Cluster, lazyCluster } from '../../ts/index.ts'
+import { environmentOptions, nameVariable } from '../../ts/options/environment.ts'
+import { hearsay } from '../support/cli.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
 const KEYS_NEEDED = {

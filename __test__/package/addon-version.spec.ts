@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
-import { installed } from '../support/installed.js'
+import { installed } from '../support/installed.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import test, { type ExecutionContext } from 'ava'
 import { must, ROOT } from '../../scripts/build/tools.mjs'
-import { scratch } from '../support/backups.js'
+import { scratch } from '../support/backups.ts'
 
 const script = (file: string) => import(pathToFileURL(join(ROOT, 'scripts', file)).href)
 const { isUnchanged } = await script('test/changes.mjs')

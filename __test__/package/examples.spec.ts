@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
-import { afterSignal } from '../support/signals.js'
+import { afterSignal } from '../support/signals.ts'
 
 const examples = fileURLToPath(new URL('../../examples', import.meta.url))
 

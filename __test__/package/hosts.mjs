@@ -2,16 +2,13 @@
 // scenarios of each integration against the oldest and the newest version of its host in `HOSTS` of ts/common/supported.ts.
 // `--directory` keeps the installed packages for the next run. Downloads from npm. Needs `npm run build` first.
 // The last line is `N passed, N failed`.
-import '@oxc-node/core/register'
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join, posix, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { choose, must, ROOT, run, tally, temporary, tools } from '../../scripts/build/tools.mjs'
+import { HOSTS } from '../../ts/common/supported.ts'
 import { installOnce, linkDevDependencies, OBSTACLE } from '../system/deployed/project.mjs'
 import { HOST_TESTS } from './host-tests.mjs'
-
-/** @type {typeof import('../../ts/common/supported.js')} */
-const { HOSTS } = await import('../../ts/common/supported.ts')
 
 const { values, positionals } = parseArgs({
   options: { only: { type: 'string' }, directory: { type: 'string' }, 'no-deployed': { type: 'boolean' } },

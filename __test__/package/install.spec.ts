@@ -15,7 +15,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
 import { tools } from '../../scripts/build/tools.mjs'
-import { checkLinks } from './installed-links.js'
+import { checkLinks } from './installed-links.ts'
 
 interface Ended {
   code: number

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
 import { tools } from '../../scripts/build/tools.mjs'
-import { typeErrors } from './type-errors.js'
+import { typeErrors } from './type-errors.ts'
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 

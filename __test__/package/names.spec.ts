@@ -124,8 +124,8 @@ test.serial('a bundle without the package loads the binary in HEARSAY_ADDON_PATH
 test.serial('the variable that a bundle advises leaves other addons of napi-rs alone', async (t) => {
   const cwd = await shipBundles(t)
   const [, advised = ''] = /or set (\w+) to its binary/.exec(await outputOf(cwd, ['app.cjs'], {})) ?? []
-  const other = JSON.stringify(createRequire(import.meta.url).resolve('@oxc-node/core'))
-  const script = `console.log(typeof require(${other}).transform); require('./app.cjs')`
+  const other = JSON.stringify(createRequire(import.meta.url).resolve('@napi-rs/tar'))
+  const script = `console.log(typeof require(${other}).Archive); require('./app.cjs')`
   t.is(
     await outputOf(cwd, ['--eval', script], { [advised]: join(cwd, 'hearsay.node') }),
     'function\nstarted\n',

@@ -10,8 +10,8 @@ import test from 'ava'
 import { build } from 'esbuild'
 import { publint } from 'publint'
 import { must, tools } from '../../scripts/build/tools.mjs'
-import { checkLinks } from './installed-links.js'
-import { typeErrors } from './type-errors.js'
+import { checkLinks } from './installed-links.ts'
+import { typeErrors } from './type-errors.ts'
 
 interface Packed {
   app: string

@@ -4,7 +4,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { choose, must, tally, temporary, tools } from '../../scripts/build/tools.mjs'
-import { typeErrors } from './type-errors.js'
+import { typeErrors } from './type-errors.ts'
 
 const ADD: Record<string, string[]> = {
   npm: [...tools.npm, 'install'],

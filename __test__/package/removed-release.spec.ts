@@ -1,8 +1,8 @@
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { scratch } from '../support/backups.js'
-import { child } from '../support/child.js'
+import { scratch } from '../support/backups.ts'
+import { child } from '../support/child.ts'
 
 test("a member serves the live page and operators after its release's files are removed", async (t) => {
   const release = scratch(t)

@@ -3,11 +3,11 @@ import { execFile, spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
-import type { TestCluster } from '../../ts/testing.js'
-import { copyExample, load, root } from '../support/example-copy.js'
+import type { TestCluster } from '../../ts/testing.ts'
+import { copyExample, load, root } from '../support/example-copy.ts'
 import { freeAddress, freePort } from '../support/ports.mjs'
-import { unix } from '../support/signals.js'
-import { until } from '../support/until.js'
+import { unix } from '../support/signals.ts'
+import { until } from '../support/until.ts'
 
 const node = (...args: string[]) => promisify(execFile)(process.execPath, args, { timeout: 290_000 })
 const { createTestCluster } = await load(root, 'dist/testing.js')

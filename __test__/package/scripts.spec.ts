@@ -105,11 +105,10 @@ async function runTier(
   t.teardown(() => rmSync(clone, { recursive: true, force: true }))
   for (const part of ['scripts', 'package.json', 'ava.config.mjs'])
     cpSync(join(scripts, '..', part), join(clone, part), { recursive: true })
-  for (const directory of ['ts', '__test__', 'node_modules']) mkdirSync(join(clone, directory))
-  for (const name of ['ava', 'esbuild'])
-    symlinkSync(join(scripts, '../node_modules', name), join(clone, 'node_modules', name), 'junction')
+  for (const directory of ['__test__', 'node_modules']) mkdirSync(join(clone, directory))
+  symlinkSync(join(scripts, '../node_modules/ava'), join(clone, 'node_modules/ava'), 'junction')
   appendFileSync(join(clone, 'scripts/test/parts.mjs'), 'delete QUICK.ava.needs\n')
-  appendFileSync(join(clone, 'scripts/test/ava-compiled.config.mjs'), config)
+  appendFileSync(join(clone, 'ava.config.mjs'), config)
   for (const [name, text] of Object.entries(files))
     writeFileSync(join(clone, `__test__/${name}.spec.ts`), `import test from 'ava'\n${text}`)
   const ended = await node(join(clone, 'scripts/test.mjs'), ['--only', 'ava'])
@@ -235,8 +234,7 @@ function lintTargets(t: ExecutionContext, installed: string, targets: string[]):
   }
   for (const [name, text] of Object.entries(programs))
     writeFileSync(join(clone, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
-  const args = [join(clone, 'scripts/build/lint-targets.ts'), ...targets]
-  return node('--import=@oxc-node/core/register', args, { PATH: clone })
+  return node(join(clone, 'scripts/build/lint-targets.ts'), targets, { PATH: clone })
 }
 
 const withShell = process.platform === 'win32' ? test.skip : test

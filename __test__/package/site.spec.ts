@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import ava from 'ava'
-import { hasBrowser, launchBrowser } from '../support/browser.js'
+import { hasBrowser, launchBrowser } from '../support/browser.ts'
 
 const generator = new URL('../../docs/.vitepress/', import.meta.url)
 const root = fileURLToPath(new URL('../..', import.meta.url))

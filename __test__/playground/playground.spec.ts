@@ -2,14 +2,14 @@
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
 import test, { type ExecutionContext } from 'ava'
-import { nativeOf } from '../../ts/addon/natives.js'
-import type { Cluster } from '../../ts/index.js'
-import { Experiment } from '../../ts/playground/experiment.js'
-import { type Action, KEYS_MAX, MEMBERS_MAX, type Settings } from '../../ts/playground/model.js'
-import { servePlayground } from '../../ts/playground/server.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { ask } from '../support/http.js'
-import { until } from '../support/until.js'
+import { nativeOf } from '../../ts/addon/natives.ts'
+import type { Cluster } from '../../ts/index.ts'
+import { Experiment } from '../../ts/playground/experiment.ts'
+import { type Action, KEYS_MAX, MEMBERS_MAX, type Settings } from '../../ts/playground/model.ts'
+import { servePlayground } from '../../ts/playground/server.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { ask } from '../support/http.ts'
+import { until } from '../support/until.ts'
 
 async function serve(t: ExecutionContext, members: number, openingMembers = members) {
   t.timeout(300_000)

@@ -1,13 +1,13 @@
 // How the playground reads packets: their roles in a spread, the rise of phi, and the Merkle walk.
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import type { TapMessage } from '../../ts/native.js'
-import type { Fleet, Node } from '../../ts/playground/fleet.js'
-import { HeartbeatTracker } from '../../ts/playground/heartbeats.js'
-import type { Settings } from '../../ts/playground/model.js'
-import { RoleClassifier } from '../../ts/playground/roles.js'
-import { WalkTracker } from '../../ts/playground/walks.js'
-import type { Packet } from '../../ts/playground/wiretap.js'
+import type { Cluster } from '../../ts/index.ts'
+import type { TapMessage } from '../../ts/native.ts'
+import type { Fleet, Node } from '../../ts/playground/fleet.ts'
+import { HeartbeatTracker } from '../../ts/playground/heartbeats.ts'
+import type { Settings } from '../../ts/playground/model.ts'
+import { RoleClassifier } from '../../ts/playground/roles.ts'
+import { WalkTracker } from '../../ts/playground/walks.ts'
+import type { Packet } from '../../ts/playground/wiretap.ts'
 
 const ID = 7
 

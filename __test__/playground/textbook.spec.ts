@@ -1,12 +1,12 @@
 import { readFileSync } from 'node:fs'
 import { runInThisContext } from 'node:vm'
 import test from 'ava'
-import type { Cluster, ClusterOptions } from '../../ts/index.js'
-import { COMPARED_STYLES, PRESETS, STYLES } from '../../ts/playground/model.js'
-import { INITIAL_SETTINGS, optionsOf } from '../../ts/playground/settings.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { collect, type Line } from '../support/http.js'
-import { until } from '../support/until.js'
+import type { Cluster, ClusterOptions } from '../../ts/index.ts'
+import { COMPARED_STYLES, PRESETS, STYLES } from '../../ts/playground/model.ts'
+import { INITIAL_SETTINGS, optionsOf } from '../../ts/playground/settings.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { collect, type Line } from '../support/http.ts'
+import { until } from '../support/until.ts'
 
 const manual = readFileSync(new URL('../../docs/concepts/how-it-works.md', import.meta.url), 'utf8')
 const [, listing] = /## Defaults and the textbook.*?Cluster\.start\((.*?\n\})\)/s.exec(manual) ?? []

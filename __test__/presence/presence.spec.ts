@@ -1,14 +1,14 @@
 import { randomBytes } from 'node:crypto'
 import test from 'ava'
-import { Clock } from '../../ts/common/clock.js'
-import { type Changes, type Presence, presence } from '../../ts/presence/index.js'
-import { ClusterPresence } from '../../ts/presence/presence.js'
-import { Rooms, ServerPresence } from '../../ts/presence/rooms.js'
-import { read, type UpdateBatch } from '../../ts/presence/wire.js'
-import { createTestCluster, type TestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, PATIENT } from '../support/steady.js'
-import { until as poll } from '../support/until.js'
+import { Clock } from '../../ts/common/clock.ts'
+import { type Changes, type Presence, presence } from '../../ts/presence/index.ts'
+import { ClusterPresence } from '../../ts/presence/presence.ts'
+import { Rooms, ServerPresence } from '../../ts/presence/rooms.ts'
+import { read, type UpdateBatch } from '../../ts/presence/wire.ts'
+import { createTestCluster, type TestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, PATIENT } from '../support/steady.ts'
+import { until as poll } from '../support/until.ts'
 
 const GRACE_MS = 300
 

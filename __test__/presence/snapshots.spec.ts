@@ -2,12 +2,12 @@ import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import test from 'ava'
 import { Server } from 'socket.io'
-import type { Cluster } from '../../ts/index.js'
-import { type Changes, presence } from '../../ts/presence/index.js'
-import { Rooms, ServerPresence } from '../../ts/presence/rooms.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { seeded } from '../support/seeded.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { type Changes, presence } from '../../ts/presence/index.ts'
+import { Rooms, ServerPresence } from '../../ts/presence/rooms.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { seeded } from '../support/seeded.ts'
+import { until } from '../support/until.ts'
 
 test('a list read at any time and then updated from the changes matches the final list', (t) => {
   for (let seed = 0; seed < 300; seed++) {

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
-import { objectionTo } from './tuning.js'
+import { objectionTo } from './tuning.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 const { contents, PAGES, placeOf, REPOSITORY, SITE } = await import(
@@ -286,7 +286,7 @@ test('tuned options are found in a test, its helpers, its setup and its child pr
     'export const plain = () => Cluster.start()\nexport const tuned = () => makeSteady(plain())',
   )
   write('child.ts', 'await Cluster.start({ failureDetector })')
-  const imports = "import { plain, tuned } from './helper.js'\n"
+  const imports = "import { plain, tuned } from './helper.ts'\n"
   const cases = [
     ["test('other', () => tuned())\ntest('mine', () => plain())", undefined],
     ["test('mine', () => tuned())", 'uses makeSteady'],

@@ -1,13 +1,13 @@
 // Runs the manual's statements of the form "X also accepts Y", with the public API only.
 import { randomBytes } from 'node:crypto'
 import test from 'ava'
-import { cache } from '../../ts/cache/index.js'
-import { counters } from '../../ts/counters/index.js'
-import { Cluster, REMOVE } from '../../ts/index.js'
-import { presence } from '../../ts/presence/index.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { cache } from '../../ts/cache/index.ts'
+import { counters } from '../../ts/counters/index.ts'
+import { Cluster, REMOVE } from '../../ts/index.ts'
+import { presence } from '../../ts/presence/index.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const timeoutMs = 100_000
 const HOUR = 3_600_000

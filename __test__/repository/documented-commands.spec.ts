@@ -3,9 +3,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { hearsay, start } from '../support/cli.js'
-import { until } from '../support/until.js'
+import { Cluster } from '../../ts/index.ts'
+import { hearsay, start } from '../support/cli.ts'
+import { until } from '../support/until.ts'
 
 const timeoutMs = 100_000
 const failureDetector = { patienceMs: 30_000 }

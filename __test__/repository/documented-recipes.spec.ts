@@ -2,12 +2,12 @@
 import { EventEmitter } from 'node:events'
 import test from 'ava'
 import cron from 'node-cron'
-import type { Cluster } from '../../ts/index.js'
-import { runCoordinator } from '../../ts/integrations/node-cron.js'
-import { listingsOf } from '../package/listings/manual.js'
-import { gate } from '../support/gate.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { runCoordinator } from '../../ts/integrations/node-cron.ts'
+import { listingsOf } from '../package/listings/manual.ts'
+import { gate } from '../support/gate.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 import { listing } from '../system/deployed/listing.mjs'
 
 /** Runs a listing with these names in its scope. */

@@ -54,7 +54,7 @@ function imports({ name, text }: { name: string; text: string }): { from: string
     /^(?:import|export)\s+(type\s)?[^'"]*?from\s+'(\.[^']+)'|(typeof )?\bimport\('(\.[^']+)'\)/gms,
   )
   return [...found].map(([, type, from, typeOf, later = '']) => {
-    const path = posix.join(posix.dirname(name), from ?? later).replace(/\.js$/, '.ts')
+    const path = posix.join(posix.dirname(name), from ?? later)
     return { from: path, typeOnly: (type ?? typeOf) !== undefined }
   })
 }

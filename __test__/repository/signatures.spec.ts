@@ -33,8 +33,8 @@ import {
   type StateChange,
   simulate,
   type Written,
-} from '../../ts/index.js'
-import { createTestCluster, type Faults, faults, type TestCluster } from '../../ts/testing.js'
+} from '../../ts/index.ts'
+import { createTestCluster, type Faults, faults, type TestCluster } from '../../ts/testing.ts'
 
 interface Schema {
   state: { [key: `flags/${string}`]: { on: boolean } } & { leader: string }

@@ -26,9 +26,9 @@ interface Statement {
 
 /** The source file at a path relative to `file`, if it belongs to the tests. */
 function helperAt(file: string, path: string): string | undefined {
-  return [path.replace(/\.js$/, '.ts'), path]
-    .map((one) => join(dirname(file), one))
-    .find((one) => one.includes(`__test__${sep}`) && /\.m?[jt]s$/.test(one) && existsSync(one))
+  const helper = join(dirname(file), path)
+  const isHelper = helper.includes(`__test__${sep}`) && /\.m?[jt]s$/.test(helper) && existsSync(helper)
+  return isHelper ? helper : undefined
 }
 
 function parse(file: string, code: string): Statement {

@@ -9,14 +9,14 @@ import type {
   Namespace,
   State,
   StateChange,
-} from '../../ts/index.js'
-import { HearsaySessions } from '../../ts/integrations/express-session.js'
-import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
-import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
-import { setCluster } from '../../ts/integrations/next.js'
-import { runCoordinator } from '../../ts/integrations/node-cron.js'
-import { HearsayStore } from '../../ts/integrations/rate-limit.js'
-import { createAdapter } from '../../ts/integrations/socket-io.js'
+} from '../../ts/index.ts'
+import { HearsaySessions } from '../../ts/integrations/express-session.ts'
+import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.ts'
+import { HearsayEmitter } from '../../ts/integrations/mqemitter.ts'
+import { setCluster } from '../../ts/integrations/next.ts'
+import { runCoordinator } from '../../ts/integrations/node-cron.ts'
+import { HearsayStore } from '../../ts/integrations/rate-limit.ts'
+import { createAdapter } from '../../ts/integrations/socket-io.ts'
 
 interface Schema {
   state: { [key: `flags/${string}`]: { on: boolean } } & { leader: string }

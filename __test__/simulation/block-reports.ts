@@ -1,4 +1,4 @@
-import type { BlockedLoops } from '../../ts/native.js'
+import type { BlockedLoops } from '../../ts/native.ts'
 
 /** Models what one member's addon knows about blocked event loops. Phases are odd while a loop is blocked. */
 export class BlockReports {

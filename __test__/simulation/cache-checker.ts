@@ -1,7 +1,7 @@
-import type { CacheOptions } from '../../ts/cache/types.js'
-import { codeOf } from '../../ts/common/errors.js'
-import { type Host, World } from './cache-model.js'
-import { Regions } from './regions.js'
+import type { CacheOptions } from '../../ts/cache/types.ts'
+import { codeOf } from '../../ts/common/errors.ts'
+import { type Host, World } from './cache-model.ts'
+import { Regions } from './regions.ts'
 
 const KEYS = 12
 const TAGS = 3

@@ -1,11 +1,11 @@
 import test, { type ExecutionContext } from 'ava'
-import { Flights } from '../../ts/cache/flights.js'
-import { Memory } from '../../ts/cache/memory.js'
-import { Peers } from '../../ts/cache/peers.js'
-import { seeds } from '../support/seeded.js'
-import { check, repeatedLoads, type Trouble } from './cache-checker.js'
-import { Host, World } from './cache-model.js'
-import { Regions } from './regions.js'
+import { Flights } from '../../ts/cache/flights.ts'
+import { Memory } from '../../ts/cache/memory.ts'
+import { Peers } from '../../ts/cache/peers.ts'
+import { seeds } from '../support/seeded.ts'
+import { check, repeatedLoads, type Trouble } from './cache-checker.ts'
+import { Host, World } from './cache-model.ts'
+import { Regions } from './regions.ts'
 
 const { first: FROM, count: SEEDS } = seeds(1)
 

@@ -3,8 +3,8 @@ import {
   type BlockReport,
   type OwnBlock,
   type Responsiveness,
-} from '../../ts/common/responsiveness.js'
-import { viewWithoutReports } from '../support/peer-view.js'
+} from '../../ts/common/responsiveness.ts'
+import { viewWithoutReports } from '../support/peer-view.ts'
 
 /** How long a report counts without a repeat. */
 const REPORT_TTL_MS = 5_000

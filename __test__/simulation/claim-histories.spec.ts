@@ -1,8 +1,8 @@
 import test from 'ava'
-import { seeds } from '../support/seeded.js'
-import { LockModel } from './claim-lock-model.js'
-import { type Faults, history, KEYS, Member, meeting, World } from './claim-model.js'
-import { NETWORKS, Regions } from './regions.js'
+import { seeds } from '../support/seeded.ts'
+import { LockModel } from './claim-lock-model.ts'
+import { type Faults, history, KEYS, Member, meeting, World } from './claim-model.ts'
+import { NETWORKS, Regions } from './regions.ts'
 
 const { first: FROM, count: SEEDS } = seeds(12)
 

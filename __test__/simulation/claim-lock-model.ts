@@ -1,8 +1,8 @@
 // The locks under which simulated members decide claims. The model keeps only what the manual guarantees of a
 // lock: one valid lease, on the side with the quorum. A holder never waits for the writes of earlier holders.
-import { AbortError, HearsayError, stoppedError } from '../../ts/common/errors.js'
-import type { ClaimLock, LockVoter } from '../../ts/coordination/claim/quorum.js'
-import type { Member, World } from './claim-model.js'
+import { AbortError, HearsayError, stoppedError } from '../../ts/common/errors.ts'
+import type { ClaimLock, LockVoter } from '../../ts/coordination/claim/quorum.ts'
+import type { Member, World } from './claim-model.ts'
 
 /** A holder without contact loses its lease, and somewhat later the coordinator frees the lock (L6). */
 const LEASE_MS = 4_500

@@ -1,19 +1,19 @@
-import { Fallbacks } from '../../ts/common/fallbacks.js'
-import type { RoundTrips } from '../../ts/common/round-trips.js'
+import { Fallbacks } from '../../ts/common/fallbacks.ts'
+import type { RoundTrips } from '../../ts/common/round-trips.ts'
 import {
   type ClaimCall,
   type ClaimRequest,
   Claims,
   type Verdict,
-} from '../../ts/coordination/claim/claims.js'
-import { ClaimPermits } from '../../ts/coordination/claim/permits.js'
-import { QuorumClaim, type QuorumHost } from '../../ts/coordination/claim/quorum.js'
-import { ClaimVoters } from '../../ts/coordination/claim/voters.js'
-import { PeerView } from '../../ts/members/peer-view.js'
-import { Scheduler } from '../support/scheduler.js'
-import { BlockReports } from './block-reports.js'
-import { LockModel } from './claim-lock-model.js'
-import { Regions } from './regions.js'
+} from '../../ts/coordination/claim/claims.ts'
+import { ClaimPermits } from '../../ts/coordination/claim/permits.ts'
+import { QuorumClaim, type QuorumHost } from '../../ts/coordination/claim/quorum.ts'
+import { ClaimVoters } from '../../ts/coordination/claim/voters.ts'
+import { PeerView } from '../../ts/members/peer-view.ts'
+import { Scheduler } from '../support/scheduler.ts'
+import { BlockReports } from './block-reports.ts'
+import { LockModel } from './claim-lock-model.ts'
+import { Regions } from './regions.ts'
 
 /** Longest time for which a member waits to meet its seeds (C0). */
 const MEET_MAX_MS = 5_250

@@ -1,10 +1,10 @@
 // One faulty member must not stop the claims of the others. The claim code is real. The locks and the failure detector
 // are models, so `hearsay-sim progress` checks those, and system/progress checks all layers together.
 import test from 'ava'
-import { HearsayError } from '../../ts/common/errors.js'
-import { seeds } from '../support/seeded.js'
-import { type Member, World } from './claim-model.js'
-import { Regions } from './regions.js'
+import { HearsayError } from '../../ts/common/errors.ts'
+import { seeds } from '../support/seeded.ts'
+import { type Member, World } from './claim-model.ts'
+import { Regions } from './regions.ts'
 
 const { first: FROM, count: SEEDS } = seeds(3)
 

@@ -1,13 +1,13 @@
 // The choice between the stream and datagrams for requests about claims, in virtual time.
-import '../support/virtual-time.js'
+import '../support/virtual-time.ts'
 import test from 'ava'
-import { RoundTrips } from '../../ts/common/round-trips.js'
-import { isAnything } from '../../ts/common/shapes.js'
-import type { WaitOptions } from '../../ts/common/wait.js'
-import { ClaimRequests } from '../../ts/coordination/claim/requests.js'
-import { PeerRoutes, type RoutesHost } from '../../ts/coordination/peer-routes/index.js'
-import { isConnectionless } from '../../ts/messages/connectionless.js'
-import { Loop } from '../support/virtual-time.js'
+import { RoundTrips } from '../../ts/common/round-trips.ts'
+import { isAnything } from '../../ts/common/shapes.ts'
+import type { WaitOptions } from '../../ts/common/wait.ts'
+import { ClaimRequests } from '../../ts/coordination/claim/requests.ts'
+import { PeerRoutes, type RoutesHost } from '../../ts/coordination/peer-routes/index.ts'
+import { isConnectionless } from '../../ts/messages/connectionless.ts'
+import { Loop } from '../support/virtual-time.ts'
 
 type Way = 'stream' | 'datagram'
 

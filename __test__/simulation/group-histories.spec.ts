@@ -1,8 +1,8 @@
-import '../support/virtual-time.js'
+import '../support/virtual-time.ts'
 import test from 'ava'
-import { LoadBalancer } from '../../ts/messages/balancer.js'
-import { seeds } from '../support/seeded.js'
-import { history } from './group-model.js'
+import { LoadBalancer } from '../../ts/messages/balancer.ts'
+import { seeds } from '../support/seeded.ts'
+import { history } from './group-model.ts'
 
 const { first: FROM, count: SEEDS } = seeds(30)
 

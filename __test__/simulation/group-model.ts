@@ -1,14 +1,14 @@
 // Random histories of requests to a group whose members are mostly full. The checks follow "Load balancing"
 // in docs/guides/rpc.md.
-import '../support/virtual-time.js'
-import { HearsayError } from '../../ts/common/errors.js'
-import type { Member } from '../../ts/common/member.js'
-import { NO_DELAY } from '../../ts/common/round-trips.js'
-import { Semaphore } from '../../ts/common/semaphore.js'
-import { sleep } from '../../ts/common/timers.js'
-import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
-import { viewWithoutReports } from '../support/peer-view.js'
-import { Loop } from '../support/virtual-time.js'
+import '../support/virtual-time.ts'
+import { HearsayError } from '../../ts/common/errors.ts'
+import type { Member } from '../../ts/common/member.ts'
+import { NO_DELAY } from '../../ts/common/round-trips.ts'
+import { Semaphore } from '../../ts/common/semaphore.ts'
+import { sleep } from '../../ts/common/timers.ts'
+import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.ts'
+import { viewWithoutReports } from '../support/peer-view.ts'
+import { Loop } from '../support/virtual-time.ts'
 
 /** What was wrong in a history, and how many requests were refused in it. */
 export interface Verdict {

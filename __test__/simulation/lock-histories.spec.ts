@@ -1,9 +1,9 @@
-import '../support/virtual-time.js'
+import '../support/virtual-time.ts'
 import test from 'ava'
-import { Locks } from '../../ts/coordination/lock.js'
-import { seeds } from '../support/seeded.js'
-import { Addon, Holder, history, type Troubles, type Verdict } from './lock-model.js'
-import { NETWORKS } from './regions.js'
+import { Locks } from '../../ts/coordination/lock.ts'
+import { seeds } from '../support/seeded.ts'
+import { Addon, Holder, history, type Troubles, type Verdict } from './lock-model.ts'
+import { NETWORKS } from './regions.ts'
 
 const { first: FROM, count: SEEDS } = seeds(40)
 

@@ -1,14 +1,14 @@
 // Random histories of one member's locks and leaders: the real TypeScript over a model of the addon. The
 // checks follow docs/guides/locks.md.
-import '../support/virtual-time.js'
-import type { NativeEvent } from '../../ts/addon/packed.js'
-import { codeOf } from '../../ts/common/errors.js'
-import type { Member } from '../../ts/common/member.js'
-import { sleep } from '../../ts/common/timers.js'
-import { lead } from '../../ts/coordination/lead.js'
-import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.js'
-import { Loop } from '../support/virtual-time.js'
-import { Regions } from './regions.js'
+import '../support/virtual-time.ts'
+import type { NativeEvent } from '../../ts/addon/packed.ts'
+import { codeOf } from '../../ts/common/errors.ts'
+import type { Member } from '../../ts/common/member.ts'
+import { sleep } from '../../ts/common/timers.ts'
+import { lead } from '../../ts/coordination/lead.ts'
+import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.ts'
+import { Loop } from '../support/virtual-time.ts'
+import { Regions } from './regions.ts'
 
 /** A process that stands still for longer may lose its session with the keeper (L6). */
 const SESSION_MS = 4_500

@@ -1,5 +1,5 @@
-import type { Person, Tab } from '../../ts/presence/types.js'
-import { GRACE_MS, type Server, Servers } from './presence-model.js'
+import type { Person, Tab } from '../../ts/presence/types.ts'
+import { GRACE_MS, type Server, Servers } from './presence-model.ts'
 
 export type Trouble = 'apart' | 'cut' | 'crash' | 'leave' | 'pause' | 'slow'
 

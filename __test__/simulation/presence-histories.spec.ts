@@ -1,7 +1,7 @@
 import test from 'ava'
-import { Rooms } from '../../ts/presence/rooms.js'
-import { seeds } from '../support/seeded.js'
-import { check, type Trouble } from './presence-checker.js'
+import { Rooms } from '../../ts/presence/rooms.ts'
+import { seeds } from '../support/seeded.ts'
+import { check, type Trouble } from './presence-checker.ts'
 
 const { first: FROM, count: SEEDS } = seeds(10)
 

@@ -1,11 +1,11 @@
 import { EventEmitter } from 'node:events'
-import { Clock } from '../../ts/common/clock.js'
-import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
-import type { Timer } from '../../ts/common/timers.js'
-import type { Namespace } from '../../ts/namespace.js'
-import { ClusterPresence } from '../../ts/presence/presence.js'
-import type { PresenceCluster } from '../../ts/presence/types.js'
-import { World } from './cache-model.js'
+import { Clock } from '../../ts/common/clock.ts'
+import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.ts'
+import type { Timer } from '../../ts/common/timers.ts'
+import type { Namespace } from '../../ts/namespace.ts'
+import { ClusterPresence } from '../../ts/presence/presence.ts'
+import type { PresenceCluster } from '../../ts/presence/types.ts'
+import { World } from './cache-model.ts'
 
 export const GRACE_MS = 2_000
 /** Broadcasts to members that are cut off for longer are lost. */

@@ -1,7 +1,7 @@
 import { deflateRawSync } from 'node:zlib'
 import test from 'ava'
-import { Message, type PresenceUpdate, read } from '../../ts/presence/wire.js'
-import { GRACE_MS, type Server, Servers } from './presence-model.js'
+import { Message, type PresenceUpdate, read } from '../../ts/presence/wire.ts'
+import { GRACE_MS, type Server, Servers } from './presence-model.ts'
 
 test('the others and the listeners hear of a change at once, and at most every 50 ms, also while users disconnect permanently', async (t) => {
   const servers = new Servers(1)

@@ -1,5 +1,5 @@
-import { RoundTrips } from '../../ts/common/round-trips.js'
-import { seeded } from '../support/seeded.js'
+import { RoundTrips } from '../../ts/common/round-trips.ts'
+import { seeded } from '../support/seeded.ts'
 
 const ROUND_TRIP_MAX_MS = 600
 const REGION_COUNT = 3

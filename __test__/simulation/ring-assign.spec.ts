@@ -1,10 +1,10 @@
 // Seeded property tests of `assign`, and its behaviour at large sizes. The test vectors are in
 // coordination/ring.spec.ts.
 import test from 'ava'
-import { assignKeys } from '../../ts/coordination/ring/assign.js'
-import { RingLookup } from '../../ts/coordination/ring/table.js'
-import { HashRing, type RingMember } from '../../ts/index.js'
-import { seeded, seeds } from '../support/seeded.js'
+import { assignKeys } from '../../ts/coordination/ring/assign.ts'
+import { RingLookup } from '../../ts/coordination/ring/table.ts'
+import { HashRing, type RingMember } from '../../ts/index.ts'
+import { seeded, seeds } from '../support/seeded.ts'
 
 const { first, count } = seeds(200)
 const SEEDS = Array.from({ length: count }, (_, i) => first + i)

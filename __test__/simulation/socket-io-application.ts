@@ -1,11 +1,11 @@
 // Real Socket.IO servers with the real adapter in virtual time, and clients that speak the protocol to them.
 import { EventEmitter } from 'node:events'
 import { Server, type Socket } from 'socket.io'
-import { checkPackets, EVERYONE, Packet, Session } from './socket-io-checker.js'
-import { Host, Network } from './socket-io-network.js'
+import { checkPackets, EVERYONE, Packet, Session } from './socket-io-checker.ts'
+import { Host, Network } from './socket-io-network.ts'
 
-const { createAdapter } = await import('../../ts/integrations/socket-io.js')
-const { EventLoopPacer } = await import('../../ts/integrations/socket-io/turns.js')
+const { createAdapter } = await import('../../ts/integrations/socket-io.ts')
+const { EventLoopPacer } = await import('../../ts/integrations/socket-io/turns.ts')
 
 export const KEEP_MS = 15_000
 export const ROOMS = ['busy', 'slow', 'a', 'b', 'c']

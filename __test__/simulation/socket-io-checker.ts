@@ -1,5 +1,5 @@
 // Judges a history of the Socket.IO model by what the application did and what its clients read.
-import type { Host, Tracker } from './socket-io-network.js'
+import type { Host, Tracker } from './socket-io-network.ts'
 
 /** The room of a packet to the whole namespace. */
 export const EVERYONE = ''

@@ -1,11 +1,11 @@
 import test from 'ava'
-import { seeds } from '../support/seeded.js'
-import type { Verdict } from './socket-io-application.js'
-import { type Trouble, World } from './socket-io-model.js'
+import { seeds } from '../support/seeded.ts'
+import type { Verdict } from './socket-io-application.ts'
+import { type Trouble, World } from './socket-io-model.ts'
 
-const { Connections } = await import('../../ts/integrations/socket-io/recovery/connections.js')
-const { CopyCheck } = await import('../../ts/integrations/socket-io/recovery/copy-check.js')
-const { PacketLog } = await import('../../ts/integrations/socket-io/recovery/packet-log.js')
+const { Connections } = await import('../../ts/integrations/socket-io/recovery/connections.ts')
+const { CopyCheck } = await import('../../ts/integrations/socket-io/recovery/copy-check.ts')
+const { PacketLog } = await import('../../ts/integrations/socket-io/recovery/packet-log.ts')
 
 const { first: FROM, count: SEEDS } = seeds(3)
 const HISTORY_MS = 60_000

@@ -1,6 +1,6 @@
 // Draws random histories of deployments, faults and moving clients for the Socket.IO application.
 import type { Socket } from 'socket.io'
-import { Scheduler } from '../support/scheduler.js'
+import { Scheduler } from '../support/scheduler.ts'
 import {
   Application,
   ChatServer,
@@ -9,8 +9,8 @@ import {
   pidOf,
   ROOMS,
   type Verdict,
-} from './socket-io-application.js'
-import { EVERYONE, type Session } from './socket-io-checker.js'
+} from './socket-io-application.ts'
+import { EVERYONE, type Session } from './socket-io-checker.ts'
 
 /** With `quiet`, clients keep their offsets, so only the rules for sessions tell a stale copy from the latest. */
 export type Trouble =

@@ -1,13 +1,13 @@
 // The cluster under the Socket.IO model: membership, broadcasts and requests in virtual time, with the guarantees of
 // docs/reference/guarantees.md and no more. Import this file before the library.
 import { EventEmitter } from 'node:events'
-import type { Task } from '../support/scheduler.js'
-import { Loop } from '../support/virtual-time.js'
+import type { Task } from '../support/scheduler.ts'
+import { Loop } from '../support/virtual-time.ts'
 
-const { HearsayError } = await import('../../ts/common/errors.js')
-const { ALL_RESPONSIVE } = await import('../../ts/common/responsiveness.js')
-const { values } = await import('../../ts/integrations/common/values.js')
-const { internalsOf } = await import('../../ts/internals.js')
+const { HearsayError } = await import('../../ts/common/errors.ts')
+const { ALL_RESPONSIVE } = await import('../../ts/common/responsiveness.ts')
+const { values } = await import('../../ts/integrations/common/values.ts')
+const { internalsOf } = await import('../../ts/internals.ts')
 
 type Liveness = 'alive' | 'suspect' | 'dead' | 'left'
 type Handler = (payload: unknown, sender: { from: string }) => unknown

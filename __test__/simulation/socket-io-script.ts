@@ -1,8 +1,8 @@
 // The steps of a scripted history of the Socket.IO application, for cases that random histories rarely draw.
 import type { Socket } from 'socket.io'
-import { Application, type ChatServer, Client, type Connection } from './socket-io-application.js'
-import type { Session } from './socket-io-checker.js'
-import type { Host } from './socket-io-network.js'
+import { Application, type ChatServer, Client, type Connection } from './socket-io-application.ts'
+import type { Session } from './socket-io-checker.ts'
+import type { Host } from './socket-io-network.ts'
 
 /** Long enough for the messages of a step to arrive. */
 const STEP_MS = 20

@@ -1,8 +1,8 @@
 // Each history needs one rule of Socket.IO recovery, and fails without it. The model's checker judges all of
 // them for stale rooms, and for skipped, repeated, reordered and stray packets.
 import test, { type ExecutionContext } from 'ava'
-import { type ChatServer, KEEP_MS } from './socket-io-application.js'
-import { Script, type User } from './socket-io-script.js'
+import { type ChatServer, KEEP_MS } from './socket-io-application.ts'
+import { Script, type User } from './socket-io-script.ts'
 
 /** The longest time until a partitioned member is suspected, and until it is declared dead. */
 const SUSPECTED_MS = 1_600

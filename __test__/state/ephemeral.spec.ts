@@ -1,9 +1,9 @@
 import { once } from 'node:events'
 import test from 'ava'
-import type { Cluster, StateChange } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
+import type { Cluster, StateChange } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster } from '../support/steady.ts'
 
 const fast = {
   failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },

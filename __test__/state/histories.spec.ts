@@ -4,12 +4,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { readBackup } from '../../ts/cli/backup-file.js'
-import { counters } from '../../ts/counters/index.js'
-import { Cluster, type Problem } from '../../ts/index.js'
-import type { BackupEntry } from '../../ts/operation/http/backup-format.js'
-import { extendLeases, PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { readBackup } from '../../ts/cli/backup-file.ts'
+import { counters } from '../../ts/counters/index.ts'
+import { Cluster, type Problem } from '../../ts/index.ts'
+import type { BackupEntry } from '../../ts/operation/http/backup-format.ts'
+import { extendLeases, PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 extendLeases()
 

@@ -2,9 +2,9 @@
 import { createHash, randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 type Response = { status: number; body?: unknown }
 type Idempotent = (tenant: string, key: unknown, request: string, work: () => unknown) => Promise<Response>

@@ -1,7 +1,7 @@
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { Cluster } from '../../ts/index.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const HOUR_MS = 3_600_000
 

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.ts'
 
 const MEGABYTE = 1_000_000
 

@@ -1,11 +1,11 @@
 import { deserialize, serialize } from 'node:v8'
 import test from 'ava'
-import { writeIgnoringQuotas } from '../../ts/addon/natives.js'
-import { Cluster, type Codec, type StateChange } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster } from '../support/steady.js'
-import { until } from '../support/until.js'
+import { writeIgnoringQuotas } from '../../ts/addon/natives.ts'
+import { Cluster, type Codec, type StateChange } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 staggerTests()
 

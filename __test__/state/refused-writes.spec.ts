@@ -1,8 +1,8 @@
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { child } from '../support/child.js'
+import { Cluster } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
 import { freeAddress } from '../support/ports.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 const keys = (fill: number) => [Buffer.alloc(32, fill)]
 const REFUSED = {

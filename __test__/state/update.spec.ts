@@ -1,8 +1,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import test from 'ava'
-import { Cluster, type HearsayError, REMOVE } from '../../ts/index.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, extendLeases } from '../support/steady.js'
+import { Cluster, type HearsayError, REMOVE } from '../../ts/index.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, extendLeases } from '../support/steady.ts'
 
 const increment = (n = 0) => n + 1
 const codeOf = (result: PromiseSettledResult<unknown>) =>

@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { hearsay } from './cli.js'
+import type { Cluster } from '../../ts/index.ts'
+import { hearsay } from './cli.ts'
 
 /** Creates a directory that is removed after the test. */
 export function scratch(t: ExecutionContext): string {

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { pathToFileURL } from 'node:url'
-import { bundle } from './bundle.js'
+import { bundle } from './bundle.ts'
 
 /** How a child process ended. `code` is null if it was still alive after the time and had to be killed. */
 export interface Ended {
@@ -37,12 +37,11 @@ export async function child(script: string, options: ChildOptions = {}): Promise
   const { withinMs = 60_000, aliveMs, nodeArguments = [], fileBlocksMax, filesMax } = options
   const limits = [fileBlocksMax && `ulimit -f ${fileBlocksMax};`, filesMax && `ulimit -n ${filesMax};`]
   const limit = limits.filter(Boolean).join(' ')
-  // A script that imports TypeScript files needs the loader, and must share their copy of the library.
-  const needsLoader = /\.ts['"]/.test(script)
-  const library = options.fromDist ? built : needsLoader ? entry : pathToFileURL(await bundle(entry))
+  // A script that imports TypeScript files must share their copy of the library.
+  const importsSources = /\.ts['"]/.test(script)
+  const library = options.fromDist ? built : importsSources ? entry : pathToFileURL(await bundle(entry))
   const source = `import { Cluster } from ${JSON.stringify(library.href)}\n${script}`
-  const loader = needsLoader ? ['--import=@oxc-node/core/register'] : []
-  const args = [...nodeArguments, ...loader, '--input-type=module', '--eval', source]
+  const args = [...nodeArguments, '--input-type=module', '--eval', source]
   args.push(...(options.arguments === undefined ? [] : ['--', ...options.arguments]))
   return new Promise((resolve, reject) => {
     const cwd = new URL('../..', import.meta.url)

@@ -1,6 +1,6 @@
-import type { NoSchema, SchemaShape } from '../../ts/common/schema.js'
-import type { ClusterOptions } from '../../ts/index.js'
-import { createTestCluster, type TestCluster } from '../../ts/testing.js'
+import type { NoSchema, SchemaShape } from '../../ts/common/schema.ts'
+import type { ClusterOptions } from '../../ts/index.ts'
+import { createTestCluster, type TestCluster } from '../../ts/testing.ts'
 
 /**
  * A test cluster for tests in which no member fails. With the profile `local`, a stall of about 3 s on a busy

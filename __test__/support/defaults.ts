@@ -1,7 +1,7 @@
 // For tests whose members keep their default options. A stall makes such members fall back, as they are documented to.
-import type { Cluster } from '../../ts/index.js'
-import { createTestCluster, type TestCluster } from '../../ts/testing.js'
-import { until } from './until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { createTestCluster, type TestCluster } from '../../ts/testing.ts'
+import { until } from './until.ts'
 
 /** Like `createTestCluster`, with the default profile instead of `local`. */
 export const createDefaultCluster = (count: number): Promise<TestCluster> =>

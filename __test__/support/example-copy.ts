@@ -16,9 +16,7 @@ export function copyExample(name: string): string {
   test.before(`a copy of ${name} compiles in strict mode`, async () => {
     mkdirSync(join(parent, 'node_modules'))
     symlinkSync(root, join(parent, 'node_modules/hearsay'), 'junction')
-    // The tests' TypeScript loader adds imports of @oxc-node to the files that it loads.
-    for (const scope of ['node_modules/@types', 'node_modules/@oxc-node'])
-      symlinkSync(join(root, scope), join(parent, scope), 'junction')
+    symlinkSync(join(root, 'node_modules/@types'), join(parent, 'node_modules/@types'), 'junction')
     cpSync(join(root, 'examples', name), copy, { recursive: true })
     await promisify(execFile)(process.execPath, [join(root, 'node_modules/typescript7/bin/tsc'), '-p', copy])
   })

@@ -3,9 +3,9 @@ import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import { scratch } from './backups.js'
+import { scratch } from './backups.ts'
 import { freePort } from './ports.mjs'
-import { until } from './until.js'
+import { until } from './until.ts'
 
 /** Whether this machine has HAProxy, such as Debian's package haproxy. */
 export const hasProxy: boolean = spawnSync('haproxy', ['-v']).error === undefined

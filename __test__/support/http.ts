@@ -1,5 +1,5 @@
 import { type IncomingHttpHeaders, request } from 'node:http'
-import type { Logger } from '../../ts/index.js'
+import type { Logger } from '../../ts/index.ts'
 
 export interface Answered {
   status: number

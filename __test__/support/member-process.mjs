@@ -2,6 +2,7 @@
 import { spawn } from 'node:child_process'
 import { basename } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { bundle } from './bundle.ts'
 
 /**
  * The command line that runs a script with this Node.js.
@@ -60,8 +61,6 @@ export class MemberProcess {
    * @param {string[]} [wrapper] a command that executes the words after it, such as `unshare`
    */
   static async forTest(t, script, env = {}, wrapper = []) {
-    // Imported here, because the demo and the benchmarks load this file without the TypeScript loader.
-    const { bundle } = await import('./bundle.ts')
     const command = [...wrapper, process.execPath, await bundle(script)]
     const member = new MemberProcess(basename(script.pathname), command, env)
     t.teardown(() => member.kill())

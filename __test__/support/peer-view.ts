@@ -1,6 +1,6 @@
-import { NO_DELAY } from '../../ts/common/round-trips.js'
-import { after, performance } from '../../ts/common/timers.js'
-import { PeerView, type PeerViewHost } from '../../ts/members/peer-view.js'
+import { NO_DELAY } from '../../ts/common/round-trips.ts'
+import { after, performance } from '../../ts/common/timers.ts'
+import { PeerView, type PeerViewHost } from '../../ts/members/peer-view.ts'
 
 /** A view that receives no reports of blocked event loops. By default, all members answer its probes. */
 export const viewWithoutReports = (probe: PeerViewHost['probe'] = async () => true): PeerView =>

@@ -1,4 +1,4 @@
-import type { Cluster, Problem, ProblemCode } from '../../ts/index.js'
+import type { Cluster, Problem, ProblemCode } from '../../ts/index.ts'
 
 /**
  * Resolves with the problem when `cluster` emits the event `type` for `code`. A loop over `once` would miss all

@@ -13,8 +13,7 @@ export async function dispatch(command, base, programs) {
   const [name = '--help', ...args] = process.argv.slice(2)
   if (Object.hasOwn(programs, name)) {
     const file = fileURLToPath(new URL(programs[name][0], base))
-    const loader = file.endsWith('.ts') ? ['--import=@oxc-node/core/register'] : []
-    process.exitCode = (await run([process.execPath, ...loader, file, ...args])).code
+    process.exitCode = (await run([process.execPath, file, ...args])).code
     return
   }
   const rows = Object.entries(programs).map(([key, [, summary]]) => `  ${key.padEnd(11)} ${summary}\n`)

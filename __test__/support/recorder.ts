@@ -1,6 +1,6 @@
 import { createSocket, type Socket as UdpSocket } from 'node:dgram'
 import { connect, type Socket } from 'node:net'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
 import { freePort, holdPort } from './ports.mjs'
 
 /** A port on loopback that forwards UDP and TCP to `target`, and records what is sent to it. */

@@ -4,7 +4,7 @@ import { createRequire } from 'node:module'
 import type { ServerOptions } from 'socket.io'
 import { which } from '../../scripts/build/tools.mjs'
 import { freePort } from './ports.mjs'
-import { until } from './until.js'
+import { until } from './until.ts'
 
 /** The path of `redis-server`; undefined if it is not installed. */
 export const REDIS_SERVER: string | undefined = which('redis-server')

@@ -1,9 +1,9 @@
 // A replicated store on a roster, for tests. A Map stands for each member's disk.
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import type { Cluster, ClusterOptions, Placement, Roster, RosterFill } from '../../ts/index.js'
-import { scratch } from './backups.js'
-import { until } from './until.js'
+import type { Cluster, ClusterOptions, Placement, Roster, RosterFill } from '../../ts/index.ts'
+import { scratch } from './backups.ts'
+import { until } from './until.ts'
 
 export const KEYS = Array.from({ length: 64 }, (_, index) => `k${index}`)
 

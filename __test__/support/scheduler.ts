@@ -1,4 +1,4 @@
-import { seeded } from './seeded.js'
+import { seeded } from './seeded.ts'
 
 /** A scheduled action. */
 export interface Task {

@@ -1,5 +1,5 @@
 import type { ExecutionContext } from 'ava'
-import { performance } from '../../ts/common/timers.js'
+import { performance } from '../../ts/common/timers.ts'
 
 /**
  * Slows the library's clock a hundredfold until the test ends, so that no deadline passes on it. Returns a function

@@ -4,10 +4,10 @@ import type { AddressInfo } from 'node:net'
 import type { ExecutionContext } from 'ava'
 import { Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
-import type { Cluster } from '../../ts/index.js'
-import { type AdapterOptions, createAdapter } from '../../ts/integrations/socket-io.js'
-import { Inbound } from '../../ts/messages/inbound.js'
-import { until } from './until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { type AdapterOptions, createAdapter } from '../../ts/integrations/socket-io.ts'
+import { Inbound } from '../../ts/messages/inbound.ts'
+import { until } from './until.ts'
 
 export interface ChatServer {
   io: Server

@@ -2,7 +2,7 @@ import { availableParallelism, loadavg } from 'node:os'
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { gate } from './gate.js'
+import { gate } from './gate.ts'
 
 const SAMPLE_MS = 5
 const UTILIZATION_MAX = 0.5

@@ -1,15 +1,15 @@
 // Steady members outwait a busy machine. The library's fallbacks are meant for peers that are stuck, but a starved
 // test process triggers them too, and the test then sees a weaker result.
 import { createRequire } from 'node:module'
-import { nativeOf } from '../../ts/addon/natives.js'
-import { DEFAULT_TIMEOUT_MS } from '../../ts/addon/pending.js'
-import { Clock } from '../../ts/common/clock.js'
-import type { NoSchema, SchemaShape } from '../../ts/common/schema.js'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
-import { internalsOf, roundTripsOf } from '../../ts/internals.js'
-import type { BlockedLoops } from '../../ts/native.js'
-import { EXTENDS_LEASES } from '../../ts/options/check.js'
-import { TestCluster, type TestOptions } from '../../ts/testing.js'
+import { nativeOf } from '../../ts/addon/natives.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../ts/addon/pending.ts'
+import { Clock } from '../../ts/common/clock.ts'
+import type { NoSchema, SchemaShape } from '../../ts/common/schema.ts'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
+import { internalsOf, roundTripsOf } from '../../ts/internals.ts'
+import type { BlockedLoops } from '../../ts/native.ts'
+import { EXTENDS_LEASES } from '../../ts/options/check.ts'
+import { TestCluster, type TestOptions } from '../../ts/testing.ts'
 
 /** Options for a call that must not time out. */
 export const PATIENT = { timeoutMs: 60_000 } as const

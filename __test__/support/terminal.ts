@@ -2,7 +2,7 @@ import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { main } from './cli.js'
+import { main } from './cli.ts'
 
 /** A test that needs a terminal, as `script` of Linux makes one. */
 export const onTerminal =

@@ -2,7 +2,7 @@
 // it is loaded, so a test file imports this one before it, and can have no real members. The test runner
 // keeps the real timers.
 import { scheduler } from 'node:timers/promises'
-import { Scheduler, type Task } from './scheduler.js'
+import { Scheduler, type Task } from './scheduler.ts'
 
 /** The scheduler behind the library's timers and clock. The library uses the one that was created last. */
 export class Loop extends Scheduler {
@@ -69,6 +69,6 @@ const replaced = [
   }),
   replace(scheduler, { wait: sleep }),
 ]
-const timers = await import('../../ts/common/timers.js')
+const timers = await import('../../ts/common/timers.ts')
 for (const restore of replaced) restore()
 if (timers.setTimeout === setTimeout) throw new Error('the library was loaded before its virtual time')

@@ -1,6 +1,6 @@
-import type { Cluster } from '../../ts/index.js'
-import { PATIENT } from './steady.js'
-import { until } from './until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { PATIENT } from './steady.ts'
+import { until } from './until.ts'
 
 /**
  * Waits until up to five members all vote. The first lock does not wait for that, and a fault before it can

@@ -7,13 +7,13 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import ava, { type ExecutionContext } from 'ava'
-import { counters } from '../../ts/counters/index.js'
-import { Cluster } from '../../ts/index.js'
-import { HearsaySessions } from '../../ts/integrations/express-session.js'
-import { scratch } from '../support/backups.js'
-import { main } from '../support/cli.js'
+import { counters } from '../../ts/counters/index.ts'
+import { Cluster } from '../../ts/index.ts'
+import { HearsaySessions } from '../../ts/integrations/express-session.ts'
+import { scratch } from '../support/backups.ts'
+import { main } from '../support/cli.ts'
 import { freePort } from '../support/ports.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 const test = process.platform === 'win32' ? ava.serial.skip : ava.serial
 const guide = readFileSync(new URL('../../docs/production/backup.md', import.meta.url), 'utf8')

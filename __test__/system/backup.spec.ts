@@ -1,10 +1,10 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
-import { counters } from '../../ts/counters/index.js'
-import { Cluster } from '../../ts/index.js'
-import { commandsOn, scratch } from '../support/backups.js'
-import { start } from '../support/cli.js'
+import { counters } from '../../ts/counters/index.ts'
+import { Cluster } from '../../ts/index.ts'
+import { commandsOn, scratch } from '../support/backups.ts'
+import { start } from '../support/cli.ts'
 import { freePort, holdPort } from '../support/ports.mjs'
 
 /** An address that refuses TCP and drops UDP, like a seed behind a firewall. */

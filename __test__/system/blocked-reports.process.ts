@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { Cluster } from '../../ts/index.js'
-import { HearsaySessions } from '../../ts/integrations/express-session.js'
-import { HearsayStore } from '../../ts/integrations/rate-limit.js'
-import { responsivenessOf } from '../../ts/internals.js'
-import { PeerView } from '../../ts/members/peer-view.js'
+import { Cluster } from '../../ts/index.ts'
+import { HearsaySessions } from '../../ts/integrations/express-session.ts'
+import { HearsayStore } from '../../ts/integrations/rate-limit.ts'
+import { responsivenessOf } from '../../ts/internals.ts'
+import { PeerView } from '../../ts/members/peer-view.ts'
 import { answer } from '../support/calls.mjs'
 
 const cluster = await Cluster.start(JSON.parse(process.env.OPTIONS ?? '{}'))

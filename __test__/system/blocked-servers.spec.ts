@@ -5,11 +5,11 @@ import test from 'ava'
 import { createResumableStreamContext } from 'resumable-stream/generic'
 import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
-import { Cluster } from '../../ts/index.js'
-import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
-import { createAdapter } from '../../ts/integrations/socket-io.js'
+import { Cluster } from '../../ts/index.ts'
+import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.ts'
+import { createAdapter } from '../../ts/integrations/socket-io.ts'
 import { MemberProcess } from '../support/member-process.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 test('a stream begins while the event loop of another server is blocked permanently', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })

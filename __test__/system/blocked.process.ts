@@ -1,4 +1,4 @@
-import { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.ts'
 import { answer } from '../support/calls.mjs'
 
 const cluster = await Cluster.start(JSON.parse(process.env.OPTIONS ?? '{}'))

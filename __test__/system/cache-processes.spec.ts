@@ -1,7 +1,7 @@
 import test, { type ExecutionContext } from 'ava'
 import { ask, MemberProcess } from '../support/member-process.mjs'
-import { unix } from '../support/signals.js'
-import { until } from '../support/until.js'
+import { unix } from '../support/signals.ts'
+import { until } from '../support/until.ts'
 
 const server = (t: ExecutionContext, NAME: string, SEED?: string): Promise<MemberProcess> =>
   MemberProcess.forTest(t, new URL('./cache.process.ts', import.meta.url), {

@@ -1,8 +1,8 @@
 // A server with a cache, whose database is a number that the test writes.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { cache, nextUseCacheHandler } from '../../ts/cache/index.js'
-import { Cluster } from '../../ts/index.js'
+import { cache, nextUseCacheHandler } from '../../ts/cache/index.ts'
+import { Cluster } from '../../ts/index.ts'
 import { answer } from '../support/calls.mjs'
 
 const { SEED, NAME = 'a' } = process.env

@@ -1,10 +1,10 @@
 import { setTimeout } from 'node:timers'
 import test from 'ava'
-import { NO_DELAY } from '../../ts/common/round-trips.js'
-import { Cluster } from '../../ts/index.js'
-import { Probes } from '../../ts/members/probes.js'
+import { NO_DELAY } from '../../ts/common/round-trips.ts'
+import { Cluster } from '../../ts/index.ts'
+import { Probes } from '../../ts/members/probes.ts'
 import { MemberProcess } from '../support/member-process.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 const BLOCKED_MS = 30_000
 

@@ -1,5 +1,5 @@
 // A member that writes a key before each message, and sends the version. `SEED` is the address to join.
-import { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.ts'
 import { answer } from '../support/calls.mjs'
 
 const PATIENT = { timeoutMs: 60_000 }

@@ -3,9 +3,9 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
-import { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.ts'
 import { MemberProcess } from '../support/member-process.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 // @ts-expect-error a script without types
 import { wallClock } from './trials/wall-clock.mjs'
 

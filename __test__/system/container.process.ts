@@ -1,6 +1,6 @@
 // A member for container.spec.ts.
 import { readFileSync } from 'node:fs'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
 import { answer } from '../support/calls.mjs'
 
 let cluster: Cluster

@@ -6,9 +6,9 @@ import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
-import { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.ts'
 import { MemberProcess } from '../support/member-process.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 const SCRIPT = new URL('./container.process.ts', import.meta.url)
 const MEGABYTE = 1_000_000

@@ -1,16 +1,16 @@
 // Guarantees of the core whose other tests have longer timeouts or leases than users have.
 import { once } from 'node:events'
 import test from 'ava'
-import { counters } from '../../ts/counters/index.js'
-import { Cluster, type HearsayError, type Held } from '../../ts/index.js'
-import { type Presence, presence } from '../../ts/presence/index.js'
-import { faults } from '../../ts/testing.js'
-import { createDefaultCluster, playRounds } from '../support/defaults.js'
-import { collect, type Line } from '../support/http.js'
-import { staggerTests } from '../support/stagger.js'
-import { PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
-import { untilAllVote } from '../support/voters.js'
+import { counters } from '../../ts/counters/index.ts'
+import { Cluster, type HearsayError, type Held } from '../../ts/index.ts'
+import { type Presence, presence } from '../../ts/presence/index.ts'
+import { faults } from '../../ts/testing.ts'
+import { createDefaultCluster, playRounds } from '../support/defaults.ts'
+import { collect, type Line } from '../support/http.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
+import { untilAllVote } from '../support/voters.ts'
 
 /** Resolves to undefined if a stall has expired the lock of an update. */
 const unlessLockLost = <T>(update: Promise<T>): Promise<T | undefined> =>

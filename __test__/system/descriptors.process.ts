@@ -1,7 +1,7 @@
 // A member whose process can use up its file descriptors.
 import { closeSync, openSync } from 'node:fs'
-import { attempt } from '../../ts/common/errors.js'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { attempt } from '../../ts/common/errors.ts'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
 import { answer } from '../support/calls.mjs'
 
 let cluster: Cluster

@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import ava, { type ExecutionContext } from 'ava'
-import type { Cluster, Problem } from '../../ts/index.js'
-import { createPatientCluster } from '../support/cluster.js'
+import type { Cluster, Problem } from '../../ts/index.ts'
+import { createPatientCluster } from '../support/cluster.ts'
 import { MemberProcess } from '../support/member-process.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 const test = process.platform === 'win32' ? ava.skip : ava
 const FILES_MAX = 96

@@ -6,10 +6,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ExecutionContext } from 'ava'
-import { listingsOf, root } from '../package/listings/manual.js'
+import { listingsOf, root } from '../package/listings/manual.ts'
 import { freePort } from '../support/ports.mjs'
-import { unix } from '../support/signals.js'
-import { until } from '../support/until.js'
+import { unix } from '../support/signals.ts'
+import { until } from '../support/until.ts'
 
 const PRELOAD = new URL('discovery.preload.mjs', import.meta.url).href
 const REQUEST_INTERVAL_MS = 40

@@ -1,7 +1,7 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { MemberProcess, nodeCommand } from '../support/member-process.mjs'
-import { unix } from '../support/signals.js'
+import { unix } from '../support/signals.ts'
 
 const SERVER = nodeCommand(new URL('../../examples/deployment/server.mjs', import.meta.url))
 

@@ -2,11 +2,11 @@
 // has the cases that need networks.
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.ts'
 import { MemberProcess, nodeCommand } from '../support/member-process.mjs'
 import { freeAddress } from '../support/ports.mjs'
-import { hasSignals } from '../support/signals.js'
-import { until } from '../support/until.js'
+import { hasSignals } from '../support/signals.ts'
+import { until } from '../support/until.ts'
 
 const LOCKER = nodeCommand(new URL('./trials/lock-holder.mjs', import.meta.url))
 const wait = { timeoutMs: 60_000 }

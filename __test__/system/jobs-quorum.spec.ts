@@ -4,12 +4,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { Cluster, type Problem } from '../../ts/index.js'
-import { runCoordinator } from '../../ts/integrations/node-cron.js'
-import { createTestCluster } from '../../ts/testing.js'
+import { Cluster, type Problem } from '../../ts/index.ts'
+import { runCoordinator } from '../../ts/integrations/node-cron.ts'
+import { createTestCluster } from '../../ts/testing.ts'
 import { freeAddress, holdPort } from '../support/ports.mjs'
-import { until } from '../support/until.js'
-import { settleVoters } from '../support/voters.js'
+import { until } from '../support/until.ts'
+import { settleVoters } from '../support/voters.ts'
 
 const runOf = (second: number): string => `bill:${new Date(second * 1_000).toISOString()}`
 

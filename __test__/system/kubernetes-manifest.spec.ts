@@ -6,11 +6,11 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
 import { parse, parseAllDocuments } from 'yaml'
-import { Cluster } from '../../ts/index.js'
-import { scratch } from '../support/backups.js'
-import { hearsay } from '../support/cli.js'
+import { Cluster } from '../../ts/index.ts'
+import { scratch } from '../support/backups.ts'
+import { hearsay } from '../support/cli.ts'
 import { freePort } from '../support/ports.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 const example = new URL('../../examples/deployment/', import.meta.url)
 const manifest = readFileSync(new URL('kubernetes.yaml', example), 'utf8')

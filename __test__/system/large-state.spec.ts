@@ -1,9 +1,9 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import test from 'ava'
-import { counters } from '../../ts/counters/index.js'
-import { Cluster } from '../../ts/index.js'
-import { routes } from '../../ts/operation/http/routes.js'
-import { until } from '../support/until.js'
+import { counters } from '../../ts/counters/index.ts'
+import { Cluster } from '../../ts/index.ts'
+import { routes } from '../../ts/operation/http/routes.ts'
+import { until } from '../support/until.ts'
 
 test.serial('additions wait in memory while the state is full, and health says so', async (t) => {
   await using cluster = await Cluster.start({ logger: {} })

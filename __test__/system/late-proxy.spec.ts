@@ -1,8 +1,8 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
-import { until } from '../support/until.js'
+import { Cluster } from '../../ts/index.ts'
+import { until } from '../support/until.ts'
 
 const closeAfter = (ms: number) => (socket: Socket) => setTimeout(() => socket.destroy(), ms).unref()
 

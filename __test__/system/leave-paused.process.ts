@@ -1,6 +1,6 @@
 // A member that is paused during a leave, while its writes are still unacknowledged.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.ts'
 import { answer } from '../support/calls.mjs'
 
 answer({

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
-import { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.ts'
 import { MemberProcess } from '../support/member-process.mjs'
-import { unix } from '../support/signals.js'
+import { unix } from '../support/signals.ts'
 
 const TIMEOUT_MS = 400
 /** Longer than the leave timeout plus the 5 s for which JavaScript waits for the addon to stop. */

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
-import { child } from '../support/child.js'
+import { child } from '../support/child.ts'
 
 const ENDS = ['stop()', 'leave()', '[Symbol.asyncDispose]()'] as const
 
@@ -165,7 +165,7 @@ test('starting and stopping does not pile up memory', async (t) => {
   const ended = await child(
     `
     const turn = async (n) => { for (let i = 0; i < n; i++) { const c = await Cluster.start(); c.state.set('k', 'x'.repeat(10000)); await c.stop() } }
-    // Not V8's own heap, which grows as it likes under the loader of TypeScript; the soak watches that one.
+    // Not V8's own heap, which grows as it likes; the soak watches that one.
     const held = () => { gc(); const { rss, heapTotal } = process.memoryUsage(); return rss - heapTotal }
     // V8 touches its reserved pages only over the first few hundred starts. A leak shows in every round, so
     // the median finds it.

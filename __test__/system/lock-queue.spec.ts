@@ -1,8 +1,8 @@
 import test from 'ava'
-import { LockQueue } from '../../ts/coordination/lock-queue.js'
-import type { Cluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { until } from '../support/until.js'
+import { LockQueue } from '../../ts/coordination/lock-queue.ts'
+import type { Cluster } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { until } from '../support/until.ts'
 
 test('a few hundred requests are asked at a time, in their order, and the next ones when these are answered', async (t) => {
   const line = new LockQueue()

@@ -1,6 +1,6 @@
 // A member for lock-recovery.spec.ts.
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
-import { faults } from '../../ts/testing.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
+import { faults } from '../../ts/testing.ts'
 import { answer } from '../support/calls.mjs'
 
 let cluster: Cluster

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { MemberProcess } from '../support/member-process.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 /** Each term has this many fencing tokens, so a larger step shows a new term. */
 const TOKENS_PER_TERM = 2 ** 17

@@ -2,8 +2,8 @@
 // worker thread. Its options are the thread's data or MEMBER_OPTIONS. It says what it sees at its start, and
 // to each `{ members }` once that many are there.
 import { parentPort, workerData } from 'node:worker_threads'
-import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
-import { until } from '../support/until.js'
+import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.ts'
+import { until } from '../support/until.ts'
 
 /** What a member says of itself. */
 export interface Told {

@@ -1,7 +1,7 @@
 // The cheap part of `npm run test:system -- mqtt`.
-import { mqtt5Test } from '../integrations/mqtt-brokers.js'
-import { startOnHearsay } from './mqtt/brokers.js'
-import { play, WITH_CRASH, WITHOUT_FAULTS } from './mqtt/scenarios.js'
+import { mqtt5Test } from '../integrations/mqtt-brokers.ts'
+import { startOnHearsay } from './mqtt/brokers.ts'
+import { play, WITH_CRASH, WITHOUT_FAULTS } from './mqtt/scenarios.ts'
 
 mqtt5Test(
   'with default options, MQTT 5 sessions and wills follow their clients across three processes and a crash',

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import test, { type ExecutionContext } from 'ava'
-import { hasBrowser, launchBrowser } from '../support/browser.js'
+import { hasBrowser, launchBrowser } from '../support/browser.ts'
 import { MemberProcess, nodeCommand } from '../support/member-process.mjs'
 
 const SERVER = nodeCommand(new URL('../../examples/chat/server.mjs', import.meta.url))

@@ -6,10 +6,10 @@ import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { Worker } from 'node:worker_threads'
 import anyTest, { type ExecutionContext, type TestFn } from 'ava'
-import { Cluster, type ClusterOptions } from '../../ts/index.js'
-import { bundle } from '../support/bundle.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.ts'
+import { bundle } from '../support/bundle.ts'
 import { freePort } from '../support/ports.mjs'
-import type { Asked, Told } from './member.process.js'
+import type { Asked, Told } from './member.process.ts'
 
 const main = await bundle(new URL('member.process.ts', import.meta.url))
 const test = anyTest as TestFn<{ ends: (() => unknown)[] }>

@@ -3,12 +3,12 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
-import { scratch } from '../support/backups.js'
-import { seeds } from '../support/seeded.js'
-import { FAULTS } from './quorum/faults.js'
-import type { FaultJob, FaultResult } from './quorum/faults-sandboxed.js'
-import { durableUpdatesOf, type Entry, leasesOf, type Span, violationsOf } from './quorum/history.js'
-import { install, obstacle, runInSandbox } from './trials/sandbox.js'
+import { scratch } from '../support/backups.ts'
+import { seeds } from '../support/seeded.ts'
+import { FAULTS } from './quorum/faults.ts'
+import type { FaultJob, FaultResult } from './quorum/faults-sandboxed.ts'
+import { durableUpdatesOf, type Entry, leasesOf, type Span, violationsOf } from './quorum/history.ts'
+import { install, obstacle, runInSandbox } from './trials/sandbox.ts'
 
 const WORKERS = 6
 

@@ -11,11 +11,11 @@ import {
   regressions,
   render,
   withSteps,
-} from './quorum/cells.js'
-import { EVENTS } from './quorum/events.js'
-import { countLate } from './quorum/observer.js'
-import { runTable, select } from './quorum/table.js'
-import { obstacle } from './trials/sandbox.js'
+} from './quorum/cells.ts'
+import { EVENTS } from './quorum/events.ts'
+import { countLate } from './quorum/observer.ts'
+import { runTable, select } from './quorum/table.ts'
+import { obstacle } from './trials/sandbox.ts'
 
 const PAGE = new URL('../../docs/reference/restarts.md', import.meta.url)
 const TABLE = /^\| event \|.*(\n\|.*)*/m

@@ -1,10 +1,10 @@
 // Recovers a lost quorum through the command line. The Rust simulator covers the other ways to lose one.
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { hearsay } from '../support/cli.js'
-import { until } from '../support/until.js'
-import { untilAllVote } from '../support/voters.js'
+import type { Cluster } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { hearsay } from '../support/cli.ts'
+import { until } from '../support/until.ts'
+import { untilAllVote } from '../support/voters.ts'
 
 const wait = { timeoutMs: 60_000 }
 const order = (cluster: Cluster, options = wait) => cluster.state.update('orders', (n = 0) => n + 1, options)

@@ -2,12 +2,12 @@ import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { values } from '../../ts/integrations/common/values.js'
-import { HearsaySessions } from '../../ts/integrations/express-session.js'
-import { HearsayEmitter, HearsayPersistence } from '../../ts/integrations/mqemitter.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { values } from '../../ts/integrations/common/values.ts'
+import { HearsaySessions } from '../../ts/integrations/express-session.ts'
+import { HearsayEmitter, HearsayPersistence } from '../../ts/integrations/mqemitter.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { until } from '../support/until.ts'
 
 /** With this limit, the writes of `fill` take over two minutes to replicate. Messages are not limited. */
 const SLOW = { bandwidth: { bytesPerSecondMax: 20_000 }, logger: {} }

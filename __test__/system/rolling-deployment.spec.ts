@@ -5,8 +5,8 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import type { ExecutionContext } from 'ava'
-import { unix } from '../support/signals.js'
-import { until } from '../support/until.js'
+import { unix } from '../support/signals.ts'
+import { until } from '../support/until.ts'
 
 /** How a request ended: its status, or the code of the error. */
 function ask(agent: Agent, port: number, path: string): Promise<number | string> {

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { simulate } from '../../ts/index.js'
+import { simulate } from '../../ts/index.ts'
 
 test('joins and partitions have their figures', async (t) => {
   const joined = await simulate({

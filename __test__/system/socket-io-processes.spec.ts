@@ -1,10 +1,10 @@
 import test, { type ExecutionContext } from 'ava'
 import { Server } from 'socket.io'
-import { Cluster } from '../../ts/index.js'
-import { createAdapter } from '../../ts/integrations/socket-io.js'
+import { Cluster } from '../../ts/index.ts'
+import { createAdapter } from '../../ts/integrations/socket-io.ts'
 import { MemberProcess } from '../support/member-process.mjs'
-import { unix } from '../support/signals.js'
-import { until } from '../support/until.js'
+import { unix } from '../support/signals.ts'
+import { until } from '../support/until.ts'
 
 /** Starts a server here and one in a child process. Neither member declares the other dead during a test. */
 async function start(t: ExecutionContext) {

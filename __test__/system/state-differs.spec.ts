@@ -1,7 +1,7 @@
 import test from 'ava'
-import type { Cluster, Problem } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
-import { until } from '../support/until.js'
+import type { Cluster, Problem } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
+import { until } from '../support/until.ts'
 
 const differs = (cluster: Cluster): Problem | undefined =>
   cluster.health().problems.find(({ code }) => code === 'state-differs')

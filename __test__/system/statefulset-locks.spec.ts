@@ -5,11 +5,11 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import test from 'ava'
 import { parseAllDocuments } from 'yaml'
-import { Cluster, type Health } from '../../ts/index.js'
-import { read, root } from '../package/listings/manual.js'
-import { scratch } from '../support/backups.js'
+import { Cluster, type Health } from '../../ts/index.ts'
+import { read, root } from '../package/listings/manual.ts'
+import { scratch } from '../support/backups.ts'
 import { freeAddress, freePort } from '../support/ports.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 const declare = process.platform === 'win32' ? test.skip : test.serial
 

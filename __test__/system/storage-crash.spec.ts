@@ -2,8 +2,8 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import anyTest, { type TestFn } from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { child } from '../support/child.js'
+import type { Cluster } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
 
 const test = anyTest as TestFn<{ folder: string; clusters: Cluster[] }>
 

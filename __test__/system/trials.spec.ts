@@ -2,11 +2,11 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import type { Tallies } from './trials/checks/verdict.js'
-import { describeShares, sum } from './trials/floors.js'
-import { drawPlan, KINDS } from './trials/plan.js'
-import { install, obstacle, runSandboxed } from './trials/sandbox.js'
-import { isSeed, roundTripMs, skewMs, type Topology, type Trait, wholePods } from './trials/topology.js'
+import type { Tallies } from './trials/checks/verdict.ts'
+import { describeShares, sum } from './trials/floors.ts'
+import { drawPlan, KINDS } from './trials/plan.ts'
+import { install, obstacle, runSandboxed } from './trials/sandbox.ts'
+import { isSeed, roundTripMs, skewMs, type Topology, type Trait, wholePods } from './trials/topology.ts'
 
 const why = obstacle()
 if (why !== undefined) console.log(`the whole-system test is skipped: ${why}`)

@@ -1,7 +1,7 @@
 // A member that blocks its event loop during an update, until a file exists. `SEED` is the address to join.
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Cluster, type HearsayError } from '../../ts/index.js'
+import { Cluster, type HearsayError } from '../../ts/index.ts'
 import { answer } from '../support/calls.mjs'
 
 // After `blockedMaxMs` a member loses all its locks, which would also free the key of its update.

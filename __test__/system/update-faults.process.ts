@@ -1,5 +1,5 @@
 // A member that stops its own process between a read and a write. `SEED` is the address to join.
-import { Cluster, type HearsayError } from '../../ts/index.js'
+import { Cluster, type HearsayError } from '../../ts/index.ts'
 import { answer } from '../support/calls.mjs'
 
 const cluster = await Cluster.start({ name: 'child', seeds: [process.env.SEED ?? ''] })

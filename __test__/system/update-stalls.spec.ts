@@ -5,11 +5,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import { type Cluster, type HearsayError, type Held, type Leader, REMOVE } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
+import { type Cluster, type HearsayError, type Held, type Leader, REMOVE } from '../../ts/index.ts'
+import { createTestCluster } from '../../ts/testing.ts'
 import { MemberProcess } from '../support/member-process.mjs'
-import { until } from '../support/until.js'
-import { untilAllVote } from '../support/voters.js'
+import { until } from '../support/until.ts'
+import { untilAllVote } from '../support/voters.ts'
 
 type Five = [Cluster, Cluster, Cluster, Cluster, Cluster]
 const increment = (n = 0) => n + 1

@@ -1,7 +1,7 @@
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { createPatientCluster } from '../support/cluster.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { createPatientCluster } from '../support/cluster.ts'
+import { until } from '../support/until.ts'
 
 test('health warns of a zone that has the quorum, until a third zone has a voter', async (t) => {
   await using members = await createPatientCluster(3)

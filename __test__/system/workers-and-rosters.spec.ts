@@ -1,14 +1,14 @@
 // Servers with a `leadEach` job and a roster, under load and in seeded operations. `HEARSAY_SIM_SEEDS=20` runs more seeds.
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import type { Cluster, Held, LeadingEach, RosterFill } from '../../ts/index.js'
-import { gate } from '../support/gate.js'
-import { KEYS, Store, untilSettled, withStorage } from '../support/roster.js'
-import { Scheduler } from '../support/scheduler.js'
-import { seeds } from '../support/seeded.js'
-import { createSteadyCluster, PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
-import { settleVoters } from '../support/voters.js'
+import type { Cluster, Held, LeadingEach, RosterFill } from '../../ts/index.ts'
+import { gate } from '../support/gate.ts'
+import { KEYS, Store, untilSettled, withStorage } from '../support/roster.ts'
+import { Scheduler } from '../support/scheduler.ts'
+import { seeds } from '../support/seeded.ts'
+import { createSteadyCluster, PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
+import { settleVoters } from '../support/voters.ts'
 
 const INDEXES = [0, 1, 2, 3]
 const PARTITIONS = Array.from({ length: 8 }, (_, index) => `p${index}`)

@@ -1,8 +1,8 @@
 import test from 'ava'
-import { Cluster, type Health } from '../../ts/index.js'
-import { child } from '../support/child.js'
+import { Cluster, type Health } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
 import { freePort } from '../support/ports.mjs'
-import { until } from '../support/until.js'
+import { until } from '../support/until.ts'
 
 test('a member with a wrong key says so on stderr and is not ready, and the others stay so', async (t) => {
   const silent = await freePort()

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { child } from '../support/child.js'
+import { child } from '../support/child.ts'
 
 // The test reads the reported memory from V8's trace of each collection.
 test('trees, rings and detectors report their native memory to the garbage collector until they are freed', async (t) => {

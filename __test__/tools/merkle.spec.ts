@@ -1,6 +1,6 @@
 import test from 'ava'
-import { MerkleTree } from '../../ts/index.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { MerkleTree } from '../../ts/index.ts'
+import { createPatientCluster } from '../support/cluster.ts'
 
 test('trees with equal content have the same root, regardless of insertion order', (t) => {
   const [a, b] = [new MerkleTree(), new MerkleTree()]

@@ -1,6 +1,6 @@
 import test from 'ava'
-import { PhiAccrualDetector } from '../../ts/index.js'
-import type { PhiModel } from '../../ts/options/options.js'
+import { PhiAccrualDetector } from '../../ts/index.ts'
+import type { PhiModel } from '../../ts/options/options.ts'
 
 test('phi is 0 before two heartbeats and rises with silence', (t) => {
   const detector = new PhiAccrualDetector()

@@ -1,6 +1,6 @@
 import test from 'ava'
-import { HearsayError, type SimulatedTimes, type SimulateOptions, simulate } from '../../ts/index.js'
-import { child } from '../support/child.js'
+import { HearsayError, type SimulatedTimes, type SimulateOptions, simulate } from '../../ts/index.ts'
+import { child } from '../support/child.ts'
 
 const times = (t: SimulatedTimes, count: number): boolean =>
   t.count === count && t.median !== null && t.max !== null && t.median > 0 && t.median <= t.max

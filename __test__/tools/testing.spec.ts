@@ -4,11 +4,11 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
-import { createTestCluster, faults, type TestCluster } from '../../ts/testing.js'
-import { staggerTests } from '../support/stagger.js'
-import { createSteadyCluster, PATIENT } from '../support/steady.js'
-import { until } from '../support/until.js'
+import type { Cluster } from '../../ts/index.ts'
+import { createTestCluster, faults, type TestCluster } from '../../ts/testing.ts'
+import { staggerTests } from '../support/stagger.ts'
+import { createSteadyCluster, PATIENT } from '../support/steady.ts'
+import { until } from '../support/until.ts'
 
 const fast = {
   failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },

@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { ROOT } from '../../scripts/build/tools.mjs'
-import type { Cluster } from '../../ts/index.js'
+import type { Cluster } from '../../ts/index.ts'
 import { integers, setUp, startTable, text } from '../runner.mjs'
 
 const ROUNDS = 5

@@ -10,11 +10,11 @@ import { createRequire } from 'node:module'
 import { join, resolve } from 'node:path'
 import { ROOT } from '../../scripts/build/tools.mjs'
 import { setUp, someOf, startTable, text } from '../runner.mjs'
-import type { Library, Row } from './measure.js'
-import { merkleRows } from './merkle.js'
-import { phiRows } from './phi.js'
-import { stateRows } from './state.js'
-import { udpRows } from './udp.js'
+import type { Library, Row } from './measure.ts'
+import { merkleRows } from './merkle.ts'
+import { phiRows } from './phi.ts'
+import { stateRows } from './state.ts'
+import { udpRows } from './udp.ts'
 
 const PARTS: Readonly<Record<string, (libraries: readonly Library[]) => Promise<Row[]>>> = {
   udp: udpRows,

@@ -1,7 +1,7 @@
 import b from 'benny'
 
 /** The library under test, or another build of it. */
-export type Library = typeof import('../../ts/index.js')
+export type Library = typeof import('../../ts/index.ts')
 
 /** One line of a table. Rates are operations per second. */
 export interface Row {

@@ -1,5 +1,5 @@
 import { must, tools } from '../../scripts/build/tools.mjs'
-import { keysOf, type Library, type Row, ratesOf, scatter } from './measure.js'
+import { keysOf, type Library, type Row, ratesOf, scatter } from './measure.ts'
 
 const KEYS = keysOf('user:', 100_000)
 const VALUE = Buffer.alloc(100, 'x').toString()

@@ -1,4 +1,4 @@
-import { type Library, type Row, ratesOf, scatter } from './measure.js'
+import { type Library, type Row, ratesOf, scatter } from './measure.ts'
 
 const DETECTORS = 1_000
 const WINDOW = 100

@@ -1,4 +1,4 @@
-import { keysOf, type Library, type Row, ratesOf, scatter } from './measure.js'
+import { keysOf, type Library, type Row, ratesOf, scatter } from './measure.ts'
 
 const KEYS = keysOf('flags/', 1_000)
 /** 100 bytes as JSON. */

@@ -1,5 +1,5 @@
 import { must, tools } from '../../scripts/build/tools.mjs'
-import type { Row } from './measure.js'
+import type { Row } from './measure.ts'
 
 /** Runs the Rust benchmark of the UDP loop, which needs Linux. */
 export async function udpRows(): Promise<Row[]> {

@@ -2,32 +2,32 @@
 
 const load = (path: string) => import(new URL(`../../dist/${path}.js`, import.meta.url).href)
 
-export const { Cluster }: typeof import('../../ts/index.js') = await load('index')
-export const { cache, KeyvStore, nextUseCacheHandler }: typeof import('../../ts/cache/index.js') =
+export const { Cluster }: typeof import('../../ts/index.ts') = await load('index')
+export const { cache, KeyvStore, nextUseCacheHandler }: typeof import('../../ts/cache/index.ts') =
   await load('cache/index')
-export const { counters }: typeof import('../../ts/counters/index.js') = await load('counters/index')
-export const { createTestCluster }: typeof import('../../ts/testing.js') = await load('testing')
-export const { hearsayStorage }: typeof import('../../ts/integrations/better-auth.js') =
+export const { counters }: typeof import('../../ts/counters/index.ts') = await load('counters/index')
+export const { createTestCluster }: typeof import('../../ts/testing.ts') = await load('testing')
+export const { hearsayStorage }: typeof import('../../ts/integrations/better-auth.ts') =
   await load('integrations/better-auth')
-export const { HearsaySessions }: typeof import('../../ts/integrations/express-session.js') = await load(
+export const { HearsaySessions }: typeof import('../../ts/integrations/express-session.ts') = await load(
   'integrations/express-session',
 )
-export const { HearsayDocuments }: typeof import('../../ts/integrations/hocuspocus.js') =
+export const { HearsayDocuments }: typeof import('../../ts/integrations/hocuspocus.ts') =
   await load('integrations/hocuspocus')
-export const { HearsayPersistence }: typeof import('../../ts/integrations/mqemitter.js') =
+export const { HearsayPersistence }: typeof import('../../ts/integrations/mqemitter.ts') =
   await load('integrations/mqemitter')
 export const {
   HearsayClient,
   HearsayServer,
-}: typeof import('../../ts/integrations/nestjs-microservices.js') = await load(
+}: typeof import('../../ts/integrations/nestjs-microservices.ts') = await load(
   'integrations/nestjs-microservices',
 )
-export const { runCoordinator }: typeof import('../../ts/integrations/node-cron.js') =
+export const { runCoordinator }: typeof import('../../ts/integrations/node-cron.ts') =
   await load('integrations/node-cron')
-export const { RateLimiterHearsay }: typeof import('../../ts/integrations/rate-limiter-flexible.js') =
+export const { RateLimiterHearsay }: typeof import('../../ts/integrations/rate-limiter-flexible.ts') =
   await load('integrations/rate-limiter-flexible')
-export const { createAdapter }: typeof import('../../ts/integrations/socket-io.js') =
+export const { createAdapter }: typeof import('../../ts/integrations/socket-io.ts') =
   await load('integrations/socket-io')
-export const { instrument }: typeof import('../../ts/integrations/opentelemetry.js') = await load(
+export const { instrument }: typeof import('../../ts/integrations/opentelemetry.ts') = await load(
   'integrations/opentelemetry',
 )

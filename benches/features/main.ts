@@ -1,7 +1,7 @@
 // The CPU time of single features beside a baseline, at two sizes. Linux only. `--only NAME,NAME` selects tasks.
 import { prepare } from '../peers/build.mjs'
 import { setUp, someOf, startTable, text } from '../runner.mjs'
-import { measure, type Task } from './measure.js'
+import { measure, type Task } from './measure.ts'
 
 const { options } = await setUp({ only: text })
 const { redis: missing } = await prepare(['redis'])
@@ -9,11 +9,11 @@ if (missing !== undefined) throw new Error(`the benchmark needs Redis: ${missing
 
 // Imported after the build, because they load the built library.
 const modules = await Promise.all([
-  import('./scans.js'),
-  import('./storage.js'),
-  import('./stores.js'),
-  import('./transports.js'),
-  import('./opentelemetry.js'),
+  import('./scans.ts'),
+  import('./storage.ts'),
+  import('./stores.ts'),
+  import('./transports.ts'),
+  import('./opentelemetry.ts'),
 ])
 const tasks: Record<string, Task> = Object.assign({}, ...modules.map(({ TASKS }) => TASKS))
 const names = options.only === undefined ? Object.keys(tasks) : someOf(Object.keys(tasks))(options.only)

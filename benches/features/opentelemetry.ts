@@ -3,10 +3,10 @@ import { ok, strictEqual } from 'node:assert'
 import { context, metrics, propagation, ROOT_CONTEXT, SpanKind, trace } from '@opentelemetry/api'
 import { MeterProvider, MetricReader } from '@opentelemetry/sdk-metrics'
 import { startTracingSdk } from '../../__test__/support/tracing-sdk.mjs'
-import type { Cluster } from '../../ts/index.js'
-import { instrument } from './library.js'
-import type { Contender, Resources, Task } from './measure.js'
-import { callEach, startMember, startMembers, times } from './setup.js'
+import type { Cluster } from '../../ts/index.ts'
+import { instrument } from './library.ts'
+import type { Contender, Resources, Task } from './measure.ts'
+import { callEach, startMember, startMembers, times } from './setup.ts'
 
 const TEXT = 'x'.repeat(100)
 const SCRAPES = 100

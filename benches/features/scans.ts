@@ -3,9 +3,9 @@ import { strictEqual } from 'node:assert'
 import { promisify } from 'node:util'
 import { Aedes } from 'aedes'
 import { need, needConnectRedis } from '../messaging/kinds/need.mjs'
-import { cache, counters, HearsayPersistence, HearsaySessions } from './library.js'
-import type { Contender, Resources, Task } from './measure.js'
-import { callEach, startMember, startRedis, times } from './setup.js'
+import { cache, counters, HearsayPersistence, HearsaySessions } from './library.ts'
+import type { Contender, Resources, Task } from './measure.ts'
+import { callEach, startMember, startRedis, times } from './setup.ts'
 
 type Persistence = InstanceType<typeof HearsayPersistence>
 

@@ -1,10 +1,10 @@
 import type { Redis } from 'ioredis'
-import { makeSteady } from '../../__test__/support/steady.js'
-import type { Cluster } from '../../ts/index.js'
+import { makeSteady } from '../../__test__/support/steady.ts'
+import type { Cluster } from '../../ts/index.ts'
 import { need } from '../messaging/kinds/need.mjs'
 import { startServer } from '../servers.mjs'
-import { createTestCluster } from './library.js'
-import type { Resources } from './measure.js'
+import { createTestCluster } from './library.ts'
+import type { Resources } from './measure.ts'
 
 /** The number of application servers. They all run in this process. */
 export const SERVERS = 3

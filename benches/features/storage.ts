@@ -4,9 +4,9 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Redis } from 'ioredis'
-import { Cluster } from './library.js'
-import type { Task } from './measure.js'
-import { callEach, startRedis } from './setup.js'
+import { Cluster } from './library.ts'
+import type { Task } from './measure.ts'
+import { callEach, startRedis } from './setup.ts'
 
 const VALUE = { on: true, ratio: 0.25, owners: ['api-1', 'api-2'] }
 

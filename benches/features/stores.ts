@@ -6,8 +6,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Redis } from 'ioredis'
 import { Keyv } from 'keyv'
 import { RateLimiterRedis } from 'rate-limiter-flexible'
-import type { Cache } from '../../ts/cache/index.js'
-import type { Cluster } from '../../ts/index.js'
+import type { Cache } from '../../ts/cache/index.ts'
+import type { Cluster } from '../../ts/index.ts'
 import { need } from '../messaging/kinds/need.mjs'
 import {
   cache,
@@ -16,9 +16,9 @@ import {
   nextUseCacheHandler,
   RateLimiterHearsay,
   runCoordinator,
-} from './library.js'
-import type { Contender, Resources, Task } from './measure.js'
-import { callEach, startMembers, startRedis } from './setup.js'
+} from './library.ts'
+import type { Contender, Resources, Task } from './measure.ts'
+import { callEach, startMembers, startRedis } from './setup.ts'
 
 const HOUR_SECONDS = 3_600
 const USER = { name: 'Ada', email: 'ada@example.com', roles: ['admin'], bio: 'x'.repeat(120) }

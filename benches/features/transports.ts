@@ -10,11 +10,11 @@ import { type ClientProxy, ClientRedis, type Server as NestServer, ServerRedis }
 import { lastValueFrom } from 'rxjs'
 import { Server, type ServerOptions } from 'socket.io'
 import { io as connect } from 'socket.io-client'
-import type { Cluster } from '../../ts/index.js'
+import type { Cluster } from '../../ts/index.ts'
 import { need } from '../messaging/kinds/need.mjs'
-import { createAdapter, HearsayClient, HearsayDocuments, HearsayServer } from './library.js'
-import type { Contender, Task } from './measure.js'
-import { Arrivals, callEach, SERVERS, startMembers, startRedis, times } from './setup.js'
+import { createAdapter, HearsayClient, HearsayDocuments, HearsayServer } from './library.ts'
+import type { Contender, Task } from './measure.ts'
+import { Arrivals, callEach, SERVERS, startMembers, startRedis, times } from './setup.ts'
 
 const TEXT = 'x'.repeat(100)
 

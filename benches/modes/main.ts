@@ -3,10 +3,10 @@
 //
 //   npm run bench -- modes [--built]
 import { writeFileSync } from 'node:fs'
-import { type ClusterOptions, type SimulatedSpread, simulate } from '../../ts/index.js'
+import { type ClusterOptions, type SimulatedSpread, simulate } from '../../ts/index.ts'
 import { setUp, startTable } from '../runner.mjs'
-import { type Panel, plot, type Series } from './plot.js'
-import { publishedRounds, type Style } from './published.js'
+import { type Panel, plot, type Series } from './plot.ts'
+import { publishedRounds, type Style } from './published.ts'
 
 type Gossip = NonNullable<ClusterOptions['gossip']>
 

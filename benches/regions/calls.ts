@@ -1,5 +1,5 @@
 // The calls that the benchmarks of regions and of cluster sizes measure, by their names in the tables.
-import type { HostedMembers } from '../../__test__/system/regions/hosted.js'
+import type { HostedMembers } from '../../__test__/system/regions/hosted.ts'
 
 export type Call = (member: number, key: string) => Promise<unknown>
 

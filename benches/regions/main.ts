@@ -3,11 +3,11 @@
 //
 //   npm run bench -- regions [--wan] [--loss PERCENT] [--built]
 import { setTimeout as sleep } from 'node:timers/promises'
-import { until } from '../../__test__/support/until.js'
-import { Deployment } from '../../__test__/system/regions/deployment.js'
-import { obstacle } from '../../__test__/system/regions/network.js'
+import { until } from '../../__test__/support/until.ts'
+import { Deployment } from '../../__test__/system/regions/deployment.ts'
+import { obstacle } from '../../__test__/system/regions/network.ts'
 import { flag, integer, repeat, setUp, startTable } from '../runner.mjs'
-import { callsOf } from './calls.js'
+import { callsOf } from './calls.ts'
 
 /** Round trips of 80 ms (A to B), 180 ms (A to C) and 240 ms (B to C). */
 const DELAYS_MS = [5, 35, 85]

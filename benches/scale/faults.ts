@@ -1,8 +1,8 @@
 // The faults of the scale benchmark. Each function resolves when the members have reached the expected state.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../../__test__/support/until.mjs'
-import { type Deployment, WAIT_MAX_MS } from '../../__test__/system/scale/deployment.js'
-import { replicated } from '../../__test__/system/scale/workloads.js'
+import { type Deployment, WAIT_MAX_MS } from '../../__test__/system/scale/deployment.ts'
+import { replicated } from '../../__test__/system/scale/workloads.ts'
 
 export const STARVATION_MS = 20_000
 /** A starved process runs for `RUN_MS` in each period, as under a CPU quota of a container. */

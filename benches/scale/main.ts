@@ -9,11 +9,11 @@ import { ok } from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { sum, until } from '../../__test__/support/until.mjs'
-import { Deployment, WAIT_MAX_MS } from '../../__test__/system/scale/deployment.js'
-import * as workloads from '../../__test__/system/scale/workloads.js'
+import { Deployment, WAIT_MAX_MS } from '../../__test__/system/scale/deployment.ts'
+import * as workloads from '../../__test__/system/scale/workloads.ts'
 import { usage, within } from '../processes.mjs'
 import { integer, setUp, someOf, startTable } from '../runner.mjs'
-import * as faults from './faults.js'
+import * as faults from './faults.ts'
 
 /** The members are spread over this many processes. The kill of one process removes 5% of them. */
 const HOSTS = 20

@@ -12,8 +12,8 @@
 //   memory after garbage collection, without the free part of the JavaScript heap.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { obstacle } from '../../__test__/system/netns/lab.mjs'
-import { MeteredCluster, nameOf, SETTLE_MS, type Traffic } from '../../__test__/system/sizing/metered.js'
-import { type Call, callsOf } from '../regions/calls.js'
+import { MeteredCluster, nameOf, SETTLE_MS, type Traffic } from '../../__test__/system/sizing/metered.ts'
+import { type Call, callsOf } from '../regions/calls.ts'
 import { integers, repeat, setUp, startTable } from '../runner.mjs'
 
 const SAMPLES = 11

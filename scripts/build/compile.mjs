@@ -40,7 +40,7 @@ function declarations() {
   for (const name of readdirSync(DIST, { recursive: true, encoding: 'utf8' })) {
     if (!name.endsWith('.d.ts')) continue
     const file = join(DIST, name)
-    const text = readFileSync(file, 'utf8').replace(/((?:from|import\() ?'\.\.?\/[\w/.-]+)\.js'/g, "$1.cjs'")
+    const text = readFileSync(file, 'utf8').replace(/((?:from|import\() ?'\.\.?\/[\w/.-]+)\.ts'/g, "$1.cjs'")
     writeFileSync(file, indentWithTabs(text, 4))
     renameSync(file, file.replace(/\.d\.ts$/, '.d.cts'))
   }

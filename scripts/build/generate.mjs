@@ -48,9 +48,9 @@ function events() {
     return `    case ${number}:\n${line.length > 111 ? lines : line}`
   })
   return `// Written by scripts/build/generate.mjs from \`kinds!\` in ${source}.\n
-import type { LogLevel } from '../common/log.js'
-import type { Member } from '../common/member.js'
-import type { PartitionHealed, RawAnswer, RawChange, RawMessage, Reader } from './reader.js'\n
+import type { LogLevel } from '../common/log.ts'
+import type { Member } from '../common/member.ts'
+import type { PartitionHealed, RawAnswer, RawChange, RawMessage, Reader } from './reader.ts'\n
 /** The name of an event about a member. */
 export type MemberEventName =\n${later.map(({ type }) => `  | '${type}'\n`).join('')}
 /** Names of the events about a member, by the kind that the addon gives them. */

@@ -3,7 +3,7 @@
 // downloaded.
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { buildStd, compiledStd, stdSource, sysroot } from './std-source.js'
+import { buildStd, compiledStd, stdSource, sysroot } from './std-source.ts'
 import { choose, must, ROOT, run, tally, tools } from './tools.mjs'
 
 const CRATES = ['hearsay-runtime', 'hearsay-addon']

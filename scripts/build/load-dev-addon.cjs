@@ -1,5 +1,5 @@
 // Preloaded through NODE_OPTIONS, this makes the library of this clone load the unoptimised addon instead of a binary in `native/`.
-// NAPI_RS_NATIVE_LIBRARY_PATH cannot do that: it would also replace every other napi-rs addon, such as the TypeScript loader of the tests.
+// NAPI_RS_NATIVE_LIBRARY_PATH cannot do that: it would also replace every other napi-rs addon that a test loads.
 const Module = require('node:module')
 const { dirname, join, resolve } = require('node:path')
 

@@ -87,14 +87,3 @@ export const SOLO_FILES = ['sizing/idle', 'deployed/service/deployment', 'lock-q
 
 /** Whether an argument of ava names a file or directory whose tests need the shipped addon. */
 export const needsShippedAddon = (path) => SHIPPED.includes(/^[^!]*__test__[\\/](\w+)/.exec(path)?.[1])
-
-/** The directory of the compiled tests, relative to the repository. */
-export const COMPILED = '.cache/tests'
-
-/**
- * Turns an ava pattern of sources into one of compiled files.
- *
- * @type {(pattern: string) => string}
- */
-export const compiledPath = (pattern) =>
-  pattern.replace('__test__', `${COMPILED}/__test__`).replace(/\.ts$/, '.js')

@@ -36,7 +36,6 @@ export const tools = {
   typecheck: [process.execPath, join(ROOT, 'node_modules/typescript7/bin/tsc')],
   ava: [process.execPath, join(ROOT, 'node_modules/ava/entrypoints/cli.js')],
   biome: [process.execPath, join(ROOT, 'node_modules/@biomejs/biome/bin/biome')],
-  ts: [process.execPath, '--import=@oxc-node/core/register'],
   cargo: ['cargo'],
   git: ['git', '-c', 'safe.directory=*'],
 }

@@ -40,7 +40,7 @@ const IDLE_MS = 180_000
 const TIMER_MAX_MS = 2 ** 31 - 1
 
 /** @type {(path: string) => string} */
-const sourceOf = (path) => path.replaceAll('\\', '/').replace(/^.*\/(__test__\/.*)\.[jt]s$/, '$1.ts')
+const sourceOf = (path) => path.replaceAll('\\', '/').replace(/^.*\/(?=__test__\/)/, '')
 
 /** @type {(error?: AvaError) => string} */
 function describe({ message, stack = '', formattedError, formattedDetails = [] } = {}) {

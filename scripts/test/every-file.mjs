@@ -1,20 +1,15 @@
 // @ts-check
 // `node scripts/test/every-file.mjs [EXCLUDED_FILE...]` runs every other ava file with the addon in `native/`, and builds nothing. The
 // workflow `ci` uses it on machines that have only a downloaded addon.
-import { compiledPath, SOLO_FILES } from '../build/tiers.mjs'
+import { SOLO_FILES } from '../build/tiers.mjs'
 import { run, tools } from '../build/tools.mjs'
 
 const excluded = process.argv.slice(2)
 
 /** @type {(files: string[], skipped: string[], flags?: string[]) => Promise<boolean>} */
 async function passes(files, skipped, flags = []) {
-  const patterns = [...files, ...skipped.map((file) => `!${file}`)].map(compiledPath)
-  const { code } = await run([
-    ...tools.ava,
-    '--config=scripts/test/ava-compiled.config.mjs',
-    ...flags,
-    ...patterns,
-  ])
+  const patterns = [...files, ...skipped.map((file) => `!${file}`)]
+  const { code } = await run([...tools.ava, ...flags, ...patterns])
   return code === 0
 }
 

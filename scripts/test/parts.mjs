@@ -2,7 +2,6 @@
 // The parts of each tier. No test belongs to both the quick tier and the rest of the full tier.
 import { install, setup, setupDev } from '../build/setup.mjs'
 import {
-  compiledPath,
   FULL_FILES,
   QUICK_CRATES,
   QUICK_FILES,
@@ -40,7 +39,7 @@ const avaPart = (summary, needs, files, flags = []) => ({
   summary,
   needs,
   isForeground: true,
-  line: [...tools.ava, '--config=scripts/test/ava-compiled.config.mjs', ...flags, ...files.map(compiledPath)],
+  line: [...tools.ava, ...flags, ...files],
   results: (_output, records) => avaResults(records),
 })
 
@@ -160,7 +159,12 @@ const REST = {
     needs: install,
     yields: true,
     isBuild: true,
-    line: [...tools.ts, 'scripts/build/lint-targets.ts', 'aarch64-apple-darwin', 'x86_64-pc-windows-msvc'],
+    line: [
+      process.execPath,
+      'scripts/build/lint-targets.ts',
+      'aarch64-apple-darwin',
+      'x86_64-pc-windows-msvc',
+    ],
     ...TALLY,
   },
   clippy: {

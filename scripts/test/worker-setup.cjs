@@ -1,9 +1,14 @@
 // @ts-check
-// ava loads this into each test process, to record the file's wall and CPU time.
+// ava loads this into each test process, to share compiled code and to record the file's wall and CPU time.
 const { appendFileSync } = require('node:fs')
+const { enableCompileCache } = require('node:module')
+const { join } = require('node:path')
 const { fileURLToPath } = require('node:url')
 const { childCpuSeconds } = require('./cpu-time.cjs')
 const { blocksItself, randomRunMs, randomStallMs } = require('./stall-times.cjs')
+
+// Otherwise each test file would strip the types of the whole library again.
+enableCompileCache(join(__dirname, '../../.cache/compiled'))
 
 const { meta } = require('ava').default
 

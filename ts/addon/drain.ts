@@ -1,6 +1,6 @@
-import { performance } from '../common/timers.js'
-import type { NativeCluster } from '../native.js'
-import { type NativeEvent, readEvents } from './packed.js'
+import { performance } from '../common/timers.ts'
+import type { NativeCluster } from '../native.ts'
+import { type NativeEvent, readEvents } from './packed.ts'
 
 /** Maximum addon events that are handled in one event loop turn. The rest wait for the next turn. */
 const EVENTS_PER_TURN_MAX = 256

@@ -1,8 +1,8 @@
 // Written by scripts/build/generate.mjs from `kinds!` in crates/addon/src/events.rs.
 
-import type { LogLevel } from '../common/log.js'
-import type { Member } from '../common/member.js'
-import type { PartitionHealed, RawAnswer, RawChange, RawMessage, Reader } from './reader.js'
+import type { LogLevel } from '../common/log.ts'
+import type { Member } from '../common/member.ts'
+import type { PartitionHealed, RawAnswer, RawChange, RawMessage, Reader } from './reader.ts'
 
 /** The name of an event about a member. */
 export type MemberEventName =

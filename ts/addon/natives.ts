@@ -1,7 +1,7 @@
-import { show } from '../common/check.js'
-import { attempt, HearsayError } from '../common/errors.js'
-import { findInternals } from '../internals.js'
-import type { NativeCluster } from '../native.js'
+import { show } from '../common/check.ts'
+import { attempt, HearsayError } from '../common/errors.ts'
+import { findInternals } from '../internals.ts'
+import type { NativeCluster } from '../native.ts'
 
 /**
  * Returns a cluster's handle in the addon. Undefined if the cluster has stopped, or if the argument is not a

@@ -1,6 +1,6 @@
-import type { Member } from '../common/member.js'
-import { MEMBER_EVENTS, type MemberEventName, type PlainEvent, readEvent } from './events.js'
-import { type Finding, Reader, readCount } from './reader.js'
+import type { Member } from '../common/member.ts'
+import { MEMBER_EVENTS, type MemberEventName, type PlainEvent, readEvent } from './events.ts'
+import { type Finding, Reader, readCount } from './reader.ts'
 
 /** One event that the addon reports. */
 export type NativeEvent = MemberEvent | PlainEvent

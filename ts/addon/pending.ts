@@ -1,5 +1,5 @@
-import { offAbort, onAbort } from '../common/abort.js'
-import { beginWait, endWait } from '../common/alive.js'
+import { offAbort, onAbort } from '../common/abort.ts'
+import { beginWait, endWait } from '../common/alive.ts'
 import {
   AbortError,
   attempt,
@@ -8,9 +8,9 @@ import {
   stoppedError,
   throwIfAborted,
   traced,
-} from '../common/errors.js'
-import type { NativeCluster } from '../native.js'
-import type { NativeEvent } from './packed.js'
+} from '../common/errors.ts'
+import type { NativeCluster } from '../native.ts'
+import type { NativeEvent } from './packed.ts'
 
 /** Default `timeoutMs` of `send`, `request`, `query`, `flush` and `reached`. */
 export const DEFAULT_TIMEOUT_MS = 5_000

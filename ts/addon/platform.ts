@@ -1,4 +1,4 @@
-import { isError } from '../common/errors.js'
+import { isError } from '../common/errors.ts'
 
 /** The platform of this process, for which the addon needs a binary. */
 export interface Platform {

@@ -1,5 +1,5 @@
-import type { LogLevel } from '../common/log.js'
-import type { Liveness, Member } from '../common/member.js'
+import type { LogLevel } from '../common/log.ts'
+import type { Liveness, Member } from '../common/member.ts'
 
 /** What this member exchanged when a network partition healed. */
 export interface PartitionHealed {

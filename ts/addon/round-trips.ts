@@ -1,5 +1,5 @@
-import { RoundTrips } from '../common/round-trips.js'
-import { performance } from '../common/timers.js'
+import { RoundTrips } from '../common/round-trips.ts'
+import { performance } from '../common/timers.ts'
 
 /** How long the longest round trip is cached. Reading it takes the engine's mutex. */
 const FARTHEST_TTL_MS = 20

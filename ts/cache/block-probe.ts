@@ -1,6 +1,6 @@
-import { classifyFailure } from '../common/peer-failure.js'
-import type { RoundTrips } from '../common/round-trips.js'
-import type { Namespace } from '../namespace.js'
+import { classifyFailure } from '../common/peer-failure.ts'
+import type { RoundTrips } from '../common/round-trips.ts'
+import type { Namespace } from '../namespace.ts'
 
 /** Topic of the command that tells a member to clear its cache and repeat its handshakes with all peers. */
 export const RESET_TOPIC = 'anew'

@@ -17,20 +17,20 @@
 //
 // `__test__/simulation/cache-histories.spec.ts` runs these rules under random faults.
 
-import { attach } from '../common/attached.js'
-import type { CacheMetrics } from '../common/cache-metrics.js'
-import { show } from '../common/check.js'
-import type { Clock } from '../common/clock.js'
-import { HearsayError, throwIfAborted } from '../common/errors.js'
-import { classifyFailure } from '../common/peer-failure.js'
-import { brandAcrossCopies } from '../common/per-process.js'
-import { untilAborted } from '../common/promises.js'
-import type { Responsiveness } from '../common/responsiveness.js'
-import { isAnything } from '../common/shapes.js'
-import { type AttachedCache, limitReporterOf, responsivenessOf } from '../internals.js'
-import { Inbound } from '../messages/inbound.js'
-import type { Namespace } from '../namespace.js'
-import { RESET_TOPIC } from './block-probe.js'
+import { attach } from '../common/attached.ts'
+import type { CacheMetrics } from '../common/cache-metrics.ts'
+import { show } from '../common/check.ts'
+import type { Clock } from '../common/clock.ts'
+import { HearsayError, throwIfAborted } from '../common/errors.ts'
+import { classifyFailure } from '../common/peer-failure.ts'
+import { brandAcrossCopies } from '../common/per-process.ts'
+import { untilAborted } from '../common/promises.ts'
+import type { Responsiveness } from '../common/responsiveness.ts'
+import { isAnything } from '../common/shapes.ts'
+import { type AttachedCache, limitReporterOf, responsivenessOf } from '../internals.ts'
+import { Inbound } from '../messages/inbound.ts'
+import type { Namespace } from '../namespace.ts'
+import { RESET_TOPIC } from './block-probe.ts'
 import {
   cacheOptions,
   checkKey,
@@ -41,17 +41,17 @@ import {
   setOptions,
   tagList,
   waitOptions,
-} from './check.js'
-import { type Batch, Deletes } from './deletes.js'
-import { encodeValue, MissHandler } from './finder.js'
-import { CacheHandover } from './handover.js'
-import { Lists } from './lists.js'
-import { Memory } from './memory.js'
-import { Owner } from './owner.js'
-import { Peers } from './peers.js'
-import { TOPIC } from './requests.js'
-import { RESET_THRESHOLD_MS } from './skipped.js'
-import type { Cache, CacheCluster, CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
+} from './check.ts'
+import { type Batch, Deletes } from './deletes.ts'
+import { encodeValue, MissHandler } from './finder.ts'
+import { CacheHandover } from './handover.ts'
+import { Lists } from './lists.ts'
+import { Memory } from './memory.ts'
+import { Owner } from './owner.ts'
+import { Peers } from './peers.ts'
+import { TOPIC } from './requests.ts'
+import { RESET_THRESHOLD_MS } from './skipped.ts'
+import type { Cache, CacheCluster, CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.ts'
 import {
   type CacheRequest,
   isTooLong,
@@ -60,7 +60,7 @@ import {
   readRequest,
   TEXT_BYTES_MAX,
   toBytes,
-} from './wire.js'
+} from './wire.ts'
 
 /** How often this process checks whether it was paused, and expires abandoned loads. */
 const TICK_INTERVAL_MS = 250

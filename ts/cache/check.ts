@@ -1,7 +1,7 @@
-import { type Check, callable, integer, number, object, show, string, text, wrong } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
-import { signal } from '../common/wait.js'
-import type { CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
+import { type Check, callable, integer, number, object, show, string, text, wrong } from '../common/check.ts'
+import { HearsayError } from '../common/errors.ts'
+import { signal } from '../common/wait.ts'
+import type { CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.ts'
 
 /** Maximum length of a cache key in characters. It is limited because keys appear in many messages. */
 const KEY_LENGTH_MAX = 1_024

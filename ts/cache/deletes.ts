@@ -1,9 +1,9 @@
-import type { Clock } from '../common/clock.js'
-import { codeOf, HearsayError, stoppedError } from '../common/errors.js'
-import type { Memory } from './memory.js'
-import type { Peers } from './peers.js'
-import { Prefixes } from './prefixes.js'
-import { type CacheRequest, type Drop, type Put, parts } from './wire.js'
+import type { Clock } from '../common/clock.ts'
+import { codeOf, HearsayError, stoppedError } from '../common/errors.ts'
+import type { Memory } from './memory.ts'
+import type { Peers } from './peers.ts'
+import { Prefixes } from './prefixes.ts'
+import { type CacheRequest, type Drop, type Put, parts } from './wire.ts'
 
 /**
  * Maximum time that new deletes wait for the previous batch to finish. All deletes that accumulate meanwhile

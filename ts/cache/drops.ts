@@ -1,5 +1,5 @@
-import { BoundedMap } from '../common/bounded.js'
-import type { Drop, Put, Stamp } from './wire.js'
+import { BoundedMap } from '../common/bounded.ts'
+import type { Drop, Put, Stamp } from './wire.ts'
 
 /**
  * Bounds on the memory of the invalidation log, which otherwise gets half of the cache's `maxBytes`. If the

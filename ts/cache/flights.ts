@@ -1,5 +1,5 @@
-import { Prefixes } from './prefixes.js'
-import type { Drop } from './wire.js'
+import { Prefixes } from './prefixes.ts'
+import type { Drop } from './wire.ts'
 
 /**
  * A lookup or load that is in progress. A concurrent delete is recorded here, so that the possibly stale

@@ -1,9 +1,9 @@
-import type { Clock } from '../common/clock.js'
-import { classifyFailure } from '../common/peer-failure.js'
-import type { Memory } from './memory.js'
-import type { Peers } from './peers.js'
-import { type Entry, entryToValue } from './store.js'
-import { type Drop, estimatePutBytes, PART_BYTES_MAX, type Put, parts } from './wire.js'
+import type { Clock } from '../common/clock.ts'
+import { classifyFailure } from '../common/peer-failure.ts'
+import type { Memory } from './memory.ts'
+import type { Peers } from './peers.ts'
+import { type Entry, entryToValue } from './store.ts'
+import { type Drop, estimatePutBytes, PART_BYTES_MAX, type Put, parts } from './wire.ts'
 
 /** Maximum messages that a leaving member has in flight while it transfers its cached values. */
 const TRANSFERS_IN_FLIGHT_MAX = 8

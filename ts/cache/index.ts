@@ -4,28 +4,28 @@
  * @packageDocumentation
  */
 
-import { checkedCluster } from '../any-cluster.js'
-import { attachedCaches } from '../common/attached.js'
-import { notPromise } from '../common/check.js'
-import { Clock } from '../common/clock.js'
-import { ZERO_COPY_CODEC } from '../common/codec.js'
-import { HearsayError } from '../common/errors.js'
-import { nameOf } from '../common/hashed-names.js'
-import type { FromJson } from '../common/json.js'
-import { internalsOf } from '../internals.js'
-import { ClusterCache } from './cache.js'
-import { checkName } from './check.js'
-import type { Cache, CacheCluster, CacheOptions, Load } from './types.js'
+import { checkedCluster } from '../any-cluster.ts'
+import { attachedCaches } from '../common/attached.ts'
+import { notPromise } from '../common/check.ts'
+import { Clock } from '../common/clock.ts'
+import { ZERO_COPY_CODEC } from '../common/codec.ts'
+import { HearsayError } from '../common/errors.ts'
+import { nameOf } from '../common/hashed-names.ts'
+import type { FromJson } from '../common/json.ts'
+import { internalsOf } from '../internals.ts'
+import { ClusterCache } from './cache.ts'
+import { checkName } from './check.ts'
+import type { Cache, CacheCluster, CacheOptions, Load } from './types.ts'
 
-export type { CacheMetrics } from '../common/cache-metrics.js'
-export type { FromJson } from '../common/json.js'
-export { type KeyvEntry, KeyvStore } from './keyv.js'
+export type { CacheMetrics } from '../common/cache-metrics.ts'
+export type { FromJson } from '../common/json.ts'
+export { type KeyvEntry, KeyvStore } from './keyv.ts'
 export {
   type NextCacheParts,
   type NextEntry,
   type NextUseCacheHandler,
   nextUseCacheHandler,
-} from './next/use-cache.js'
+} from './next/use-cache.ts'
 export type {
   Cache,
   CacheCluster,
@@ -35,7 +35,7 @@ export type {
   Load,
   Loading,
   SetOptions,
-} from './types.js'
+} from './types.ts'
 
 /** `unknown` if a JSON round trip changes this type, otherwise `never`. */
 type IfChangedByJson<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown

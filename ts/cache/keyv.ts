@@ -1,9 +1,9 @@
 import { EventEmitter } from 'node:events'
-import { rejectOptions, show, wrongArgument } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
-import { isHash, nameOf } from '../common/hashed-names.js'
-import { applicationEpochMs, queueMicrotask } from '../common/timers.js'
-import type { Cache } from './types.js'
+import { rejectOptions, show, wrongArgument } from '../common/check.ts'
+import { HearsayError } from '../common/errors.ts'
+import { isHash, nameOf } from '../common/hashed-names.ts'
+import { applicationEpochMs, queueMicrotask } from '../common/timers.ts'
+import type { Cache } from './types.ts'
 
 /** TTL for values that are stored without one: a year, which in practice means until eviction. */
 const DEFAULT_TTL_MS = 31_536_000_000

@@ -1,8 +1,8 @@
-import { BoundedMap } from '../common/bounded.js'
-import type { Clock } from '../common/clock.js'
-import type { LimitReached } from '../common/reached-limits.js'
-import { type Entry, entryToValue, type Store } from './store.js'
-import { isTooLong, type Put, type Reply } from './wire.js'
+import { BoundedMap } from '../common/bounded.ts'
+import type { Clock } from '../common/clock.ts'
+import type { LimitReached } from '../common/reached-limits.ts'
+import { type Entry, entryToValue, type Store } from './store.ts'
+import { isTooLong, type Put, type Reply } from './wire.ts'
 
 /** Maximum bytes of keys and values in one page. A single larger value gets its own page. */
 const PAGE_BYTES_MAX = 200_000

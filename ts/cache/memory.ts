@@ -1,7 +1,7 @@
-import { DropLog } from './drops.js'
-import { type Fetch, Flight, Flights } from './flights.js'
-import { Store } from './store.js'
-import type { Drop, Put, Stamp, Value } from './wire.js'
+import { DropLog } from './drops.ts'
+import { type Fetch, Flight, Flights } from './flights.ts'
+import { Store } from './store.ts'
+import type { Drop, Put, Stamp, Value } from './wire.ts'
 
 /**
  * The owner's record of a load: this member owns the key, and has permitted one process to load its value.

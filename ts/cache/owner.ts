@@ -1,9 +1,9 @@
-import type { Clock } from '../common/clock.js'
-import { classifyFailure, isUnanswered } from '../common/peer-failure.js'
-import { GrantedLoad, type Memory } from './memory.js'
-import type { Peers } from './peers.js'
-import { type Entry, entryToValue } from './store.js'
-import { type CacheRequest, isTooLong, type Put, type Reply } from './wire.js'
+import type { Clock } from '../common/clock.ts'
+import { classifyFailure, isUnanswered } from '../common/peer-failure.ts'
+import { GrantedLoad, type Memory } from './memory.ts'
+import type { Peers } from './peers.ts'
+import { type Entry, entryToValue } from './store.ts'
+import { type CacheRequest, isTooLong, type Put, type Reply } from './wire.ts'
 
 /** Maximum time that a request waits for another member's load. The requester is then told to poll again. */
 const LONG_POLL_MS = 200

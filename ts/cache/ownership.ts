@@ -1,5 +1,5 @@
-import { HashRing } from '../coordination/ring/index.js'
-import type { PeerTable } from './peer-table.js'
+import { HashRing } from '../coordination/ring/index.ts'
+import type { PeerTable } from './peer-table.ts'
 
 const NO_MEMBERS: ReadonlySet<string> = new Set()
 

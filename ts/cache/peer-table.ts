@@ -1,8 +1,8 @@
-import type { AvoidingFeature, Responsiveness } from '../common/responsiveness.js'
-import type { RoundTrips } from '../common/round-trips.js'
-import type { NameSnapshot } from './name-snapshot.js'
-import type { SkippedMembers } from './skipped.js'
-import type { Drop, Stamp } from './wire.js'
+import type { AvoidingFeature, Responsiveness } from '../common/responsiveness.ts'
+import type { RoundTrips } from '../common/round-trips.ts'
+import type { NameSnapshot } from './name-snapshot.ts'
+import type { SkippedMembers } from './skipped.ts'
+import type { Drop, Stamp } from './wire.ts'
 
 /** What the parts of `Peers` need of it. The class documents these members. */
 export interface PeerTable {

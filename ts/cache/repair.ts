@@ -1,9 +1,9 @@
-import { BoundedMap } from '../common/bounded.js'
-import type { Clock } from '../common/clock.js'
-import type { Ownership } from './ownership.js'
-import type { PeersHost, PeerTable } from './peer-table.js'
-import type { PeerRequests } from './requests.js'
-import { type CacheRequest, parts, type Reply } from './wire.js'
+import { BoundedMap } from '../common/bounded.ts'
+import type { Clock } from '../common/clock.ts'
+import type { Ownership } from './ownership.ts'
+import type { PeersHost, PeerTable } from './peer-table.ts'
+import type { PeerRequests } from './requests.ts'
+import { type CacheRequest, parts, type Reply } from './wire.ts'
 
 /**
  * After a partition heals, deletes are sent again with this delay, by which all members have reconnected.

@@ -1,6 +1,6 @@
-import { BoundedMap } from '../common/bounded.js'
-import type { Clock } from '../common/clock.js'
-import type { BlockReport, Responsiveness } from '../common/responsiveness.js'
+import { BoundedMap } from '../common/bounded.ts'
+import type { Clock } from '../common/clock.ts'
+import type { BlockReport, Responsiveness } from '../common/responsiveness.ts'
 
 /**
  * After a pause or a blocked event loop of this length, a member clears its cache and repeats its handshakes,

@@ -1,6 +1,6 @@
-import { BoundedMap } from '../common/bounded.js'
-import { Prefixes } from './prefixes.js'
-import type { Value } from './wire.js'
+import { BoundedMap } from '../common/bounded.ts'
+import { Prefixes } from './prefixes.ts'
+import type { Value } from './wire.ts'
 
 /** A cached value. Times are by `performance.now()`. */
 export interface Entry {

@@ -1,6 +1,6 @@
-import type { AnyCluster } from '../any-cluster.js'
-import type { Cluster } from '../cluster.js'
-import type { CacheMetrics } from '../common/cache-metrics.js'
+import type { AnyCluster } from '../any-cluster.ts'
+import type { Cluster } from '../cluster.ts'
+import type { CacheMetrics } from '../common/cache-metrics.ts'
 
 /** A `Cluster` with any schema, reduced to the methods that a cache uses. */
 export type CacheCluster = AnyCluster & Pick<Cluster, 'ready' | 'size'>

@@ -1,5 +1,5 @@
-import { HearsayError } from '../common/errors.js'
-import type { PackedNames } from './name-snapshot.js'
+import { HearsayError } from '../common/errors.ts'
+import type { PackedNames } from './name-snapshot.ts'
 
 /** A value as it is sent between members. */
 export interface Value {

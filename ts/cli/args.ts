@@ -1,4 +1,4 @@
-import { closestName, distance } from '../common/check.js'
+import { closestName, distance } from '../common/check.ts'
 
 /** The command line is invalid. The exit code is 2, and the output points to the help. */
 export class UsageError extends Error {}

@@ -1,20 +1,20 @@
 // Reads backup files. Their format is in docs/production/backup.md.
 import { createHash } from 'node:crypto'
-import { COUNTERS_NAMESPACE_PREFIX, CounterTotal, counterKeyOf, FLOOR_KEY } from '../common/counter-layout.js'
-import { isString, listOf, optional, recordOf } from '../common/shapes.js'
+import { COUNTERS_NAMESPACE_PREFIX, CounterTotal, counterKeyOf, FLOOR_KEY } from '../common/counter-layout.ts'
+import { isString, listOf, optional, recordOf } from '../common/shapes.ts'
 import {
   BACKUP_FORMAT,
   type BackupEntry,
   type BackupHeader,
   type CounterEntry,
   parseStored,
-} from '../operation/http/backup-format.js'
-import { CommandFailed } from './args.js'
-import { ErrorResponse } from './client.js'
-import type { InputFile } from './data-file.js'
-import { lineError } from './json-file.js'
-import { type JsonRecord, readRecords } from './records.js'
-import { show } from './text.js'
+} from '../operation/http/backup-format.ts'
+import { CommandFailed } from './args.ts'
+import { ErrorResponse } from './client.ts'
+import type { InputFile } from './data-file.ts'
+import { lineError } from './json-file.ts'
+import { type JsonRecord, readRecords } from './records.ts'
+import { show } from './text.ts'
 
 /** An entry of a backup, and its line in the file. */
 export interface BackupLine {

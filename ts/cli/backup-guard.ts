@@ -1,14 +1,14 @@
 // Keeps a scheduled backup from replacing the last good file after the cluster has lost its state.
 import { createReadStream } from 'node:fs'
 import { stat } from 'node:fs/promises'
-import { counterKeyOf } from '../common/counter-layout.js'
-import { messageOf } from '../common/errors.js'
-import { plain } from '../common/plain.js'
-import type { BackupEntry } from '../operation/http/backup-format.js'
-import { CommandFailed } from './args.js'
-import { isCounterEntry, readBackup } from './backup-file.js'
-import { ErrorResponse } from './client.js'
-import { formatKeyCount } from './progress.js'
+import { counterKeyOf } from '../common/counter-layout.ts'
+import { messageOf } from '../common/errors.ts'
+import { plain } from '../common/plain.ts'
+import type { BackupEntry } from '../operation/http/backup-format.ts'
+import { CommandFailed } from './args.ts'
+import { isCounterEntry, readBackup } from './backup-file.ts'
+import { ErrorResponse } from './client.ts'
+import { formatKeyCount } from './progress.ts'
 
 /** Of a larger file, an evenly spaced sample of keys is compared, to bound the memory. */
 const SAMPLE_KEYS_MAX = 8_192

@@ -1,12 +1,12 @@
-import { plain } from '../common/plain.js'
-import type { BackupHeader } from '../operation/http/backup-format.js'
-import { readBackup } from './backup-file.js'
-import { guardReplacement } from './backup-guard.js'
-import type { Command } from './command.js'
-import { withOutputFile } from './data-file.js'
-import { warn } from './input.js'
-import { formatKeyCount, withProgress } from './progress.js'
-import { restore } from './restore.js'
+import { plain } from '../common/plain.ts'
+import type { BackupHeader } from '../operation/http/backup-format.ts'
+import { readBackup } from './backup-file.ts'
+import { guardReplacement } from './backup-guard.ts'
+import type { Command } from './command.ts'
+import { withOutputFile } from './data-file.ts'
+import { warn } from './input.ts'
+import { formatKeyCount, withProgress } from './progress.ts'
+import { restore } from './restore.ts'
 
 const backup: Command = {
   name: 'backup',

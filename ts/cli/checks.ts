@@ -4,12 +4,12 @@ import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
-import { attempt } from '../common/errors.js'
-import type { Member } from '../common/member.js'
-import { isLoopbackHost } from '../operation/http/access.js'
-import type { Metrics } from '../operation/metrics/metrics.js'
-import { type Address, formatAddress } from './args.js'
-import type { Client } from './client.js'
+import { attempt } from '../common/errors.ts'
+import type { Member } from '../common/member.ts'
+import { isLoopbackHost } from '../operation/http/access.ts'
+import type { Metrics } from '../operation/metrics/metrics.ts'
+import { type Address, formatAddress } from './args.ts'
+import type { Client } from './client.ts'
 
 /** The result of one check of `doctor`. */
 export interface Finding {

@@ -1,9 +1,9 @@
 import type { RequestOptions as HttpOptions, IncomingMessage } from 'node:http'
 import { text as readText } from 'node:stream/consumers'
-import { attempt, messageOf } from '../common/errors.js'
-import { type HttpReason, withReason } from '../common/reasons.js'
-import { version } from '../common/version.js'
-import { CommandFailed, UsageError } from './args.js'
+import { attempt, messageOf } from '../common/errors.ts'
+import { type HttpReason, withReason } from '../common/reasons.ts'
+import { version } from '../common/version.ts'
+import { CommandFailed, UsageError } from './args.ts'
 
 /** One server-sent event. */
 export interface StreamedEvent {

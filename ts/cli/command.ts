@@ -1,8 +1,8 @@
 import { parseArgs } from 'node:util'
-import { messageOf } from '../common/errors.js'
-import { Args, didYouMean, namesWithSeveralValues, UsageError } from './args.js'
-import type { Client } from './client.js'
-import { warn } from './input.js'
+import { messageOf } from '../common/errors.ts'
+import { Args, didYouMean, namesWithSeveralValues, UsageError } from './args.ts'
+import type { Client } from './client.ts'
+import { warn } from './input.ts'
 
 /** The syntax and help of one command-line option. */
 export interface OptionSpec {

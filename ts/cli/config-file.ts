@@ -1,10 +1,10 @@
 // Reads the JSON files of `--config`. No error quotes a file, which may hold encryption keys.
 import { readFileSync } from 'node:fs'
-import { messageOf } from '../common/errors.js'
-import { isRecord } from '../common/shapes.js'
-import { UsageError } from './args.js'
-import { decodeValidLines, lastLineOf, lineError, parseJson, UNKNOWN_ENCODING } from './json-file.js'
-import { decoderFor } from './text-file.js'
+import { messageOf } from '../common/errors.ts'
+import { isRecord } from '../common/shapes.ts'
+import { UsageError } from './args.ts'
+import { decodeValidLines, lastLineOf, lineError, parseJson, UNKNOWN_ENCODING } from './json-file.ts'
+import { decoderFor } from './text-file.ts'
 
 /** Options by name, before validation. */
 export type Options = Readonly<Record<string, unknown>>

@@ -1,11 +1,11 @@
-import { attempt } from '../common/errors.js'
-import { plain } from '../common/plain.js'
-import { isRecord } from '../common/shapes.js'
-import type { ClusterOptions } from '../options/options.js'
-import { type Args, namesWithSeveralValues, UsageError } from './args.js'
-import type { OptionSpec } from './command.js'
-import { type Options, readConfigFile } from './config-file.js'
-import { warn } from './input.js'
+import { attempt } from '../common/errors.ts'
+import { plain } from '../common/plain.ts'
+import { isRecord } from '../common/shapes.ts'
+import type { ClusterOptions } from '../options/options.ts'
+import { type Args, namesWithSeveralValues, UsageError } from './args.ts'
+import type { OptionSpec } from './command.ts'
+import { type Options, readConfigFile } from './config-file.ts'
+import { warn } from './input.ts'
 
 /** The flags with which a command takes any option of `Cluster.start`. */
 export const CONFIG_OPTIONS: Readonly<Record<string, OptionSpec>> = {

@@ -1,8 +1,8 @@
-import { plain } from '../common/plain.js'
-import { CommandFailed, UsageError } from './args.js'
-import type { Command } from './command.js'
-import { forceLeave } from './force-leave.js'
-import { recover } from './recover.js'
+import { plain } from '../common/plain.ts'
+import { CommandFailed, UsageError } from './args.ts'
+import type { Command } from './command.ts'
+import { forceLeave } from './force-leave.ts'
+import { recover } from './recover.ts'
 
 /** The answer of `/v1/join`. */
 interface JoinResponse {

@@ -4,9 +4,9 @@ import { rmSync } from 'node:fs'
 import { open, realpath, rename, rm, stat } from 'node:fs/promises'
 import { constants } from 'node:os'
 import { dirname } from 'node:path'
-import { attempt, messageOf } from '../common/errors.js'
-import { plain } from '../common/plain.js'
-import { CommandFailed, UsageError } from './args.js'
+import { attempt, messageOf } from '../common/errors.ts'
+import { plain } from '../common/plain.ts'
+import { CommandFailed, UsageError } from './args.ts'
 
 const CHUNK_BYTES = 1 << 16
 const TERMINATION_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const

@@ -1,11 +1,11 @@
-import { messageOf } from '../common/errors.js'
-import { plain } from '../common/plain.js'
-import { version } from '../common/version.js'
-import { binding } from '../native.js'
-import { CommandFailed, parseAddress } from './args.js'
-import { type Check, type Finding, fail, listChecks, ok } from './checks.js'
-import type { Command } from './command.js'
-import { paint } from './text.js'
+import { messageOf } from '../common/errors.ts'
+import { plain } from '../common/plain.ts'
+import { version } from '../common/version.ts'
+import { binding } from '../native.ts'
+import { CommandFailed, parseAddress } from './args.ts'
+import { type Check, type Finding, fail, listChecks, ok } from './checks.ts'
+import type { Command } from './command.ts'
+import { paint } from './text.ts'
 
 const PLATFORM = `${process.platform}-${process.arch}`
 

@@ -1,8 +1,8 @@
 // The commands that list the namespaces and counters that a member has opened with `expose: true`.
-import { plain } from '../common/plain.js'
-import { pathWithSegment } from './client.js'
-import type { Command, Context } from './command.js'
-import { warnOfPattern } from './input.js'
+import { plain } from '../common/plain.ts'
+import { pathWithSegment } from './client.ts'
+import type { Command, Context } from './command.ts'
+import { warnOfPattern } from './input.ts'
 
 async function printNames({ client, json, output }: Context, kind: 'namespaces' | 'counters'): Promise<void> {
   const names = (await client.request<Record<typeof kind, string[]>>(`v1/${kind}`))[kind]

@@ -1,9 +1,9 @@
-import { plain } from '../common/plain.js'
-import { FORCE_LEAVE_RISK } from '../health/force-leave.js'
-import { CommandFailed } from './args.js'
-import { type Client, ErrorResponse, pathWithSegment } from './client.js'
-import type { Command } from './command.js'
-import { readsYes } from './confirm.js'
+import { plain } from '../common/plain.ts'
+import { FORCE_LEAVE_RISK } from '../health/force-leave.ts'
+import { CommandFailed } from './args.ts'
+import { type Client, ErrorResponse, pathWithSegment } from './client.ts'
+import type { Command } from './command.ts'
+import { readsYes } from './confirm.ts'
 
 async function fetchWarning(client: Client, path: string, name: string): Promise<string | null> {
   try {

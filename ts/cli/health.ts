@@ -1,8 +1,8 @@
-import { plain } from '../common/plain.js'
-import type { Health } from '../health/health.js'
-import { CommandFailed } from './args.js'
-import type { Command } from './command.js'
-import { paint } from './text.js'
+import { plain } from '../common/plain.ts'
+import type { Health } from '../health/health.ts'
+import { CommandFailed } from './args.ts'
+import type { Command } from './command.ts'
+import { paint } from './text.ts'
 
 export const health: Command = {
   name: 'health',

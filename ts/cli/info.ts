@@ -1,9 +1,9 @@
-import type { Member } from '../common/member.js'
-import { plain } from '../common/plain.js'
-import { bytes } from '../common/units.js'
-import type { Health } from '../health/health.js'
-import type { Command } from './command.js'
-import { paint } from './text.js'
+import type { Member } from '../common/member.ts'
+import { plain } from '../common/plain.ts'
+import { bytes } from '../common/units.ts'
+import type { Health } from '../health/health.ts'
+import type { Command } from './command.ts'
+import { paint } from './text.ts'
 
 /** The answer of `/v1/info`. */
 interface InfoResponse extends Member {

@@ -1,8 +1,8 @@
 // Reads values from stdin, and recognises input that was probably meant differently.
-import { attempt } from '../common/errors.js'
-import { plain } from '../common/plain.js'
-import { UsageError } from './args.js'
-import { readExactText } from './text-file.js'
+import { attempt } from '../common/errors.ts'
+import { plain } from '../common/plain.ts'
+import { UsageError } from './args.ts'
+import { readExactText } from './text-file.ts'
 
 /** Prints a warning to stderr. */
 export const warn = (text: string): void => void process.stderr.write(`hearsay: warning: ${text}\n`)

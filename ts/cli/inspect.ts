@@ -1,10 +1,10 @@
-import type { Command } from './command.js'
-import { health } from './health.js'
-import { info } from './info.js'
-import { jobs } from './jobs.js'
-import { members, watchMembers } from './members.js'
-import { monitor } from './monitor.js'
-import { rosters } from './rosters.js'
+import type { Command } from './command.ts'
+import { health } from './health.ts'
+import { info } from './info.ts'
+import { jobs } from './jobs.ts'
+import { members, watchMembers } from './members.ts'
+import { monitor } from './monitor.ts'
+import { rosters } from './rosters.ts'
 
 export const inspectCommands: readonly Command[] = [
   members,

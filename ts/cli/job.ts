@@ -1,10 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { attempt } from '../common/errors.js'
-import { GroupSignals } from './group-signals.js'
-import { listProcesses, type ProcessIds } from './process-list.js'
-import { startCommand } from './start-command.js'
+import { attempt } from '../common/errors.ts'
+import { GroupSignals } from './group-signals.ts'
+import { listProcesses, type ProcessIds } from './process-list.ts'
+import { startCommand } from './start-command.ts'
 
 /** How long the processes of a terminated job have before SIGKILL. */
 const KILL_DELAY_MS = 5_000

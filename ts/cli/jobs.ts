@@ -1,8 +1,8 @@
-import { plain, quoteForShell } from '../common/plain.js'
-import type { JobDetails, JobKey, JobSummary } from '../operation/operator/work-types.js'
-import { pathWithSegment } from './client.js'
-import type { Command, Context } from './command.js'
-import { type Cell, table } from './text.js'
+import { plain, quoteForShell } from '../common/plain.ts'
+import type { JobDetails, JobKey, JobSummary } from '../operation/operator/work-types.ts'
+import { pathWithSegment } from './client.ts'
+import type { Command, Context } from './command.ts'
+import { type Cell, table } from './text.ts'
 
 function formatJobs(jobs: readonly JobSummary[], colour: boolean): string {
   const hasNamespaces = jobs.some(({ namespace }) => namespace !== undefined)

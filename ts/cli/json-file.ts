@@ -1,7 +1,7 @@
 // Decodes and parses JSON files. Errors name the line, and never quote the file.
-import { attempt, messageOf } from '../common/errors.js'
-import { CommandFailed } from './args.js'
-import type { decoderFor } from './text-file.js'
+import { attempt, messageOf } from '../common/errors.ts'
+import { CommandFailed } from './args.ts'
+import type { decoderFor } from './text-file.ts'
 
 /** The error for a line of the input. */
 export const lineError = (line: number, message: string): CommandFailed =>

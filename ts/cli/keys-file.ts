@@ -13,10 +13,10 @@ import {
   writeSync,
 } from 'node:fs'
 import { resolve } from 'node:path'
-import { attempt, messageOf } from '../common/errors.js'
-import { quoteForShell } from '../common/plain.js'
-import { encryptionKey } from '../options/check.js'
-import { readText } from './text-file.js'
+import { attempt, messageOf } from '../common/errors.ts'
+import { quoteForShell } from '../common/plain.ts'
+import { encryptionKey } from '../options/check.ts'
+import { readText } from './text-file.ts'
 
 /** Reads a keys file: one base64 key per line, of which the first encrypts. `#` starts a comment. */
 export function readKeys(path: string): string[] {

@@ -1,11 +1,11 @@
 import { statSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
-import type { Cluster } from '../cluster.js'
-import { attempt, messageOf } from '../common/errors.js'
-import type { Logger } from '../common/log.js'
-import { keyringOf } from '../internals.js'
-import type { Keyring } from '../operation/operator/keyring.js'
-import { isReadableByOthers, readKeys, writeKeys } from './keys-file.js'
+import type { Cluster } from '../cluster.ts'
+import { attempt, messageOf } from '../common/errors.ts'
+import type { Logger } from '../common/log.ts'
+import { keyringOf } from '../internals.ts'
+import type { Keyring } from '../operation/operator/keyring.ts'
+import { isReadableByOthers, readKeys, writeKeys } from './keys-file.ts'
 
 /** Delay before a failed write of the keys file is retried. */
 const SAVE_RETRY_DELAY_MS = 5_000

@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto'
-import { plain } from '../common/plain.js'
-import { keyId } from '../operation/operator/key-id.js'
-import type { ClusterKeysResult } from '../operation/operator/rotation.js'
-import { CommandFailed, UsageError } from './args.js'
-import type { Command, Context } from './command.js'
-import { paint, table } from './text.js'
-import { readText } from './text-file.js'
+import { plain } from '../common/plain.ts'
+import { keyId } from '../operation/operator/key-id.ts'
+import type { ClusterKeysResult } from '../operation/operator/rotation.ts'
+import { CommandFailed, UsageError } from './args.ts'
+import type { Command, Context } from './command.ts'
+import { paint, table } from './text.ts'
+import { readText } from './text-file.ts'
 
 const KEY_PATTERN = /^[A-Za-z0-9+/_-]{43}=?$/
 

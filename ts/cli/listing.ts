@@ -1,8 +1,8 @@
 // Helpers of the `kv` commands: the namespace option, and paging.
-import { plainJson } from '../common/plain.js'
-import { type Args, UsageError } from './args.js'
-import type { Context } from './command.js'
-import { warnOfPattern } from './input.js'
+import { plainJson } from '../common/plain.ts'
+import { type Args, UsageError } from './args.ts'
+import type { Context } from './command.ts'
+import { warnOfPattern } from './input.ts'
 
 /** The `--namespace` option, which all `kv` commands take. */
 export const NAMESPACE_OPTION = {

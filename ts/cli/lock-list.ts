@@ -1,8 +1,8 @@
-import { plain } from '../common/plain.js'
-import type { Voter } from '../coordination/voters.js'
-import type { ClusterLocks } from '../operation/operator/query.js'
-import type { Command } from './command.js'
-import { type Cell, listNames, silentMembers, table } from './text.js'
+import { plain } from '../common/plain.ts'
+import type { Voter } from '../coordination/voters.ts'
+import type { ClusterLocks } from '../operation/operator/query.ts'
+import type { Command } from './command.ts'
+import { type Cell, listNames, silentMembers, table } from './text.ts'
 
 /** The answer to `GET /v1/locks`. */
 type LocksAnswer = ClusterLocks & { voters: Voter[] }

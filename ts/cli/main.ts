@@ -1,13 +1,13 @@
 #!/usr/bin/env node
-import { codeOf, isError, messageOf } from '../common/errors.js'
-import { plain, plainJson, plainLines } from '../common/plain.js'
-import { variable } from '../options/environment.js'
-import { didYouMean, UsageError } from './args.js'
-import { Client, ErrorResponse } from './client.js'
-import { COMMON_OPTIONS, type Command, type Context, type OptionSpec, parse } from './command.js'
-import { COMMAND_GROUPS } from './groups.js'
-import { hasColour, paint } from './text.js'
-import { httpAddress } from './variables.js'
+import { codeOf, isError, messageOf } from '../common/errors.ts'
+import { plain, plainJson, plainLines } from '../common/plain.ts'
+import { variable } from '../options/environment.ts'
+import { didYouMean, UsageError } from './args.ts'
+import { Client, ErrorResponse } from './client.ts'
+import { COMMON_OPTIONS, type Command, type Context, type OptionSpec, parse } from './command.ts'
+import { COMMAND_GROUPS } from './groups.ts'
+import { hasColour, paint } from './text.ts'
+import { httpAddress } from './variables.ts'
 
 /** Maps the command names of similar tools to hearsay's, for hints in errors. */
 const COMMAND_SYNONYMS: Readonly<Record<string, string>> = {

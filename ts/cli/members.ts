@@ -1,12 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import { messageOf } from '../common/errors.js'
-import { isLive, type Member } from '../common/member.js'
-import { formatUtc, plain } from '../common/plain.js'
-import { forceLeaveAdvice, PHI_OVERDUE } from '../health/force-leave.js'
-import type { DescribedMember } from '../operation/http/members.js'
-import { CommandFailed, UsageError } from './args.js'
-import type { Command, Context } from './command.js'
-import { type Cell, paint, type Tone, table } from './text.js'
+import { messageOf } from '../common/errors.ts'
+import { isLive, type Member } from '../common/member.ts'
+import { formatUtc, plain } from '../common/plain.ts'
+import { forceLeaveAdvice, PHI_OVERDUE } from '../health/force-leave.ts'
+import type { DescribedMember } from '../operation/http/members.ts'
+import { CommandFailed, UsageError } from './args.ts'
+import type { Command, Context } from './command.ts'
+import { type Cell, paint, type Tone, table } from './text.ts'
 
 type Shown = DescribedMember & { readonly version?: string | undefined }
 

@@ -1,11 +1,11 @@
-import { plain } from '../common/plain.js'
-import type { Reached } from '../messages/publisher.js'
-import { CommandFailed, parseDuration, tagQueryParameters } from './args.js'
-import { pathWithSegment } from './client.js'
-import type { Command, Context } from './command.js'
-import { ringCommand } from './ring.js'
-import { readValue, STRING_OPTION } from './state.js'
-import { paint, show } from './text.js'
+import { plain } from '../common/plain.ts'
+import type { Reached } from '../messages/publisher.ts'
+import { CommandFailed, parseDuration, tagQueryParameters } from './args.ts'
+import { pathWithSegment } from './client.ts'
+import type { Command, Context } from './command.ts'
+import { ringCommand } from './ring.ts'
+import { readValue, STRING_OPTION } from './state.ts'
+import { paint, show } from './text.ts'
 
 const TIMEOUT_OPTION = { timeout: { value: 'TIME', help: 'how long to wait; default 5s' } } as const
 

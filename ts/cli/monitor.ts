@@ -1,8 +1,8 @@
-import { LEVELS } from '../common/log.js'
-import { plain } from '../common/plain.js'
-import { CommandFailed, UsageError } from './args.js'
-import type { Command } from './command.js'
-import { paint, show, type Tone } from './text.js'
+import { LEVELS } from '../common/log.ts'
+import { plain } from '../common/plain.ts'
+import { CommandFailed, UsageError } from './args.ts'
+import type { Command } from './command.ts'
+import { paint, show, type Tone } from './text.ts'
 
 const LEVEL_TONES: Readonly<Record<string, Tone>> = {
   debug: 'soft',

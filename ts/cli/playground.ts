@@ -1,8 +1,8 @@
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { MEMBERS_MAX } from '../playground/model.js'
-import type { Command } from './command.js'
+import { MEMBERS_MAX } from '../playground/model.ts'
+import type { Command } from './command.ts'
 
 const command: Command = {
   name: 'playground',
@@ -22,7 +22,7 @@ const command: Command = {
     const openingMembers = args.whole('members', 16, 1, MEMBERS_MAX)
     const port = args.whole('port', 0, 0, 65_535)
     const html = readFileSync(createRequire(import.meta.url).resolve('./playground.html'))
-    const { servePlayground } = await import('../playground/server.js')
+    const { servePlayground } = await import('../playground/server.ts')
     const { url, close } = await servePlayground({ port, members, openingMembers, html })
     output({ url, members }, `The playground is running. Open ${url}\nPress Ctrl+C to stop it.\n`)
     if (!signal.aborted) await once(signal, 'abort')

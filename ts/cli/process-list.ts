@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
-import { attempt } from '../common/errors.js'
+import { attempt } from '../common/errors.ts'
 
 /** The IDs of a running process. */
 export interface ProcessIds {

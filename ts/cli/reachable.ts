@@ -1,7 +1,7 @@
-import { Cluster } from '../cluster.js'
-import { isLoopbackRejection } from '../members/loopback.js'
-import { isLoopback } from '../options/check.js'
-import type { ClusterOptions } from '../options/options.js'
+import { Cluster } from '../cluster.ts'
+import { isLoopbackRejection } from '../members/loopback.ts'
+import { isLoopback } from '../options/check.ts'
+import type { ClusterOptions } from '../options/options.ts'
 
 /** The host to bind for these seeds: loopback if all are on loopback, and IPv6 if any of them needs it. */
 function hostFor(seeds: readonly string[]): string {

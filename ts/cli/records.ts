@@ -1,10 +1,10 @@
 // Reads the JSON objects of a file: JSON Lines without holding the file in memory, or one JSON array.
-import { attempt } from '../common/errors.js'
-import { isRecord } from '../common/shapes.js'
-import { CommandFailed } from './args.js'
-import type { InputFile } from './data-file.js'
-import { decodeValidLines, lastLineOf, lineError, parseJson, UNKNOWN_ENCODING } from './json-file.js'
-import { decoderFor } from './text-file.js'
+import { attempt } from '../common/errors.ts'
+import { isRecord } from '../common/shapes.ts'
+import { CommandFailed } from './args.ts'
+import type { InputFile } from './data-file.ts'
+import { decodeValidLines, lastLineOf, lineError, parseJson, UNKNOWN_ENCODING } from './json-file.ts'
+import { decoderFor } from './text-file.ts'
 
 /** Maximum characters of one line. This is enough for the largest value that a member can accept, in base64. */
 const LINE_LENGTH_MAX = 24 << 20

@@ -1,8 +1,8 @@
-import { plain } from '../common/plain.js'
-import type { LostProcess, QuorumRecovery } from '../coordination/recovery.js'
-import { CommandFailed } from './args.js'
-import type { Command } from './command.js'
-import { readsYes } from './confirm.js'
+import { plain } from '../common/plain.ts'
+import type { LostProcess, QuorumRecovery } from '../coordination/recovery.ts'
+import { CommandFailed } from './args.ts'
+import type { Command } from './command.ts'
+import { readsYes } from './confirm.ts'
 
 function describeProcess({ id, name, address, voter, exited }: LostProcess): string {
   const who = name === null ? `process ${id}, of which no live member has a record` : `${name} at ${address}`

@@ -1,9 +1,9 @@
-import { plain } from '../common/plain.js'
-import type { RestoreResult } from '../operation/http/backup-format.js'
-import type { RestoreUnit } from './backup-file.js'
-import { formatKeyCount } from './progress.js'
-import { describeNamespace } from './restore-selection.js'
-import { table } from './text.js'
+import { plain } from '../common/plain.ts'
+import type { RestoreResult } from '../operation/http/backup-format.ts'
+import type { RestoreUnit } from './backup-file.ts'
+import { formatKeyCount } from './progress.ts'
+import { describeNamespace } from './restore-selection.ts'
+import { table } from './text.ts'
 
 const ACTIONS = ['created', 'changed', 'unchanged', 'expired', 'skipped'] as const
 /** Maximum number of individual changes that a dry run lists. */

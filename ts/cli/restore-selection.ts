@@ -1,8 +1,8 @@
-import { COUNTERS_NAMESPACE_PREFIX } from '../common/counter-layout.js'
-import { plain } from '../common/plain.js'
-import type { BackupEntry } from '../operation/http/backup-format.js'
-import { type Args, CommandFailed, UsageError } from './args.js'
-import { warnOfPattern } from './input.js'
+import { COUNTERS_NAMESPACE_PREFIX } from '../common/counter-layout.ts'
+import { plain } from '../common/plain.ts'
+import type { BackupEntry } from '../operation/http/backup-format.ts'
+import { type Args, CommandFailed, UsageError } from './args.ts'
+import { warnOfPattern } from './input.ts'
 
 /** Maximum number of a backup's namespaces that an error lists. */
 const LISTED_NAMESPACES_MAX = 20

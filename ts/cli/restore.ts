@@ -1,20 +1,20 @@
 // `hearsay restore`. A first pass plans all writes and checks that they fit. A second pass writes them.
-import { plain } from '../common/plain.js'
+import { plain } from '../common/plain.ts'
 import type {
   BackupHeader,
   RestoreAnswer,
   RestoreResult,
   StoreSpace,
-} from '../operation/http/backup-format.js'
-import { CommandFailed } from './args.js'
-import { addUpCounters, type RestoreUnit, readBackup, readHeader, sortCounters } from './backup-file.js'
-import type { Command, Context } from './command.js'
-import { type InputFile, withInputFile } from './data-file.js'
-import { warn } from './input.js'
-import { formatKeyCount } from './progress.js'
-import { RestoreReport } from './restore-report.js'
-import { SELECTION_OPTIONS, Selection } from './restore-selection.js'
-import { postBatch, sendInBatches } from './upload.js'
+} from '../operation/http/backup-format.ts'
+import { CommandFailed } from './args.ts'
+import { addUpCounters, type RestoreUnit, readBackup, readHeader, sortCounters } from './backup-file.ts'
+import type { Command, Context } from './command.ts'
+import { type InputFile, withInputFile } from './data-file.ts'
+import { warn } from './input.ts'
+import { formatKeyCount } from './progress.ts'
+import { RestoreReport } from './restore-report.ts'
+import { SELECTION_OPTIONS, Selection } from './restore-selection.ts'
+import { postBatch, sendInBatches } from './upload.ts'
 
 const PATH = 'v1/restore'
 const OVERWRITE_REMEDY = 'Pass --overwrite to replace the keys that are also in the backup.'

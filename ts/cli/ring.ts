@@ -1,9 +1,9 @@
-import { plain } from '../common/plain.js'
-import type { RingShares, RosterAnswer } from '../operation/http/ring.js'
-import { CommandFailed, tagQueryParameters, UsageError } from './args.js'
-import { pathWithSegment } from './client.js'
-import type { Command, Context } from './command.js'
-import { percent, table } from './text.js'
+import { plain } from '../common/plain.ts'
+import type { RingShares, RosterAnswer } from '../operation/http/ring.ts'
+import { CommandFailed, tagQueryParameters, UsageError } from './args.ts'
+import { pathWithSegment } from './client.ts'
+import type { Command, Context } from './command.ts'
+import { percent, table } from './text.ts'
 
 type Query = [string, string][]
 

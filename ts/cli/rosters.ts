@@ -1,10 +1,10 @@
-import { show } from '../common/check.js'
-import { plain } from '../common/plain.js'
-import { removalCommand } from '../coordination/roster/command.js'
-import type { RosterSummary, SharingMember } from '../operation/operator/work-types.js'
-import { CommandFailed } from './args.js'
-import type { Command } from './command.js'
-import { type Cell, paint, percent, table } from './text.js'
+import { show } from '../common/check.ts'
+import { plain } from '../common/plain.ts'
+import { removalCommand } from '../coordination/roster/command.ts'
+import type { RosterSummary, SharingMember } from '../operation/operator/work-types.ts'
+import { CommandFailed } from './args.ts'
+import type { Command } from './command.ts'
+import { type Cell, paint, percent, table } from './text.ts'
 
 function memberRow({ name, zone, weight, share, nextShare, status, filling, live }: SharingMember): Cell[] {
   return [

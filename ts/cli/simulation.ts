@@ -4,11 +4,11 @@ import {
   type SimulationFigures,
   type SimulationKind,
   simulate,
-} from '../tools/simulate.js'
-import { CommandFailed, UsageError } from './args.js'
-import type { Command, Context } from './command.js'
-import { CONFIG_OPTIONS, readConfig } from './config.js'
-import { formatBarChart, paint, table } from './text.js'
+} from '../tools/simulate.ts'
+import { CommandFailed, UsageError } from './args.ts'
+import type { Command, Context } from './command.ts'
+import { CONFIG_OPTIONS, readConfig } from './config.ts'
+import { formatBarChart, paint, table } from './text.ts'
 
 const SCENARIO_KINDS: readonly SimulationKind[] = [
   'rumor',

@@ -3,8 +3,8 @@
 import { type ChildProcess, type SpawnOptions, spawnSync } from 'node:child_process'
 import { win32 } from 'node:path'
 import { spawn } from 'cross-spawn'
-import { messageOf } from '../common/errors.js'
-import { CommandFailed } from './args.js'
+import { messageOf } from '../common/errors.ts'
+import { CommandFailed } from './args.ts'
 
 /** Makes `kill` also stop the programs that the command has started, which would otherwise run without the lock. */
 function extendKillOnWindows(child: ChildProcess): void {

@@ -1,13 +1,13 @@
-import { plain, plainJson, plainLines } from '../common/plain.js'
-import { TTL_MAX_MS } from '../common/ttl.js'
-import { findInexactNumber } from '../operation/http/numbers.js'
-import { CommandFailed, parseDuration, UsageError } from './args.js'
-import { pathWithSegment } from './client.js'
-import type { Command, Context } from './command.js'
-import { stdout } from './data-file.js'
-import { isBrokenJson, readStdin, rejectSuspiciousText, warnOfPattern } from './input.js'
-import { type Entry, fetchEntryPages, formatValue, NAMESPACE_OPTION, statePath } from './listing.js'
-import { paint, show } from './text.js'
+import { plain, plainJson, plainLines } from '../common/plain.ts'
+import { TTL_MAX_MS } from '../common/ttl.ts'
+import { findInexactNumber } from '../operation/http/numbers.ts'
+import { CommandFailed, parseDuration, UsageError } from './args.ts'
+import { pathWithSegment } from './client.ts'
+import type { Command, Context } from './command.ts'
+import { stdout } from './data-file.ts'
+import { isBrokenJson, readStdin, rejectSuspiciousText, warnOfPattern } from './input.ts'
+import { type Entry, fetchEntryPages, formatValue, NAMESPACE_OPTION, statePath } from './listing.ts'
+import { paint, show } from './text.ts'
 
 /**
  * Parses a value argument as JSON, falling back to plain text. `-` reads the value from stdin. Text that

@@ -1,6 +1,6 @@
 // Reads text in UTF-8, or in UTF-16 with a byte order mark, which `>` in Windows PowerShell writes.
 import { readFileSync } from 'node:fs'
-import { attempt } from '../common/errors.js'
+import { attempt } from '../common/errors.ts'
 
 function encodingOf([first, second]: Uint8Array): string {
   if (first === 0xff && second === 0xfe) return 'utf-16le'

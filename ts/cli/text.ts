@@ -1,5 +1,5 @@
 import { stripVTControlCharacters } from 'node:util'
-import { plain } from '../common/plain.js'
+import { plain } from '../common/plain.ts'
 
 /** The ANSI colour or style code for each {@link Tone}. */
 const COLOURS = { good: 32, warn: 33, bad: 31, soft: 2, strong: 1 } as const

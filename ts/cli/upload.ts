@@ -1,12 +1,12 @@
 // Sends the entries of a file to a member in two passes: the first validates all of them, and the second
 // writes them.
-import { attempt, messageOf } from '../common/errors.js'
-import { reasonOf } from '../common/reasons.js'
-import { CommandFailed } from './args.js'
-import { ErrorResponse } from './client.js'
-import type { Context } from './command.js'
-import { warn } from './input.js'
-import { formatKeyCount, withProgress } from './progress.js'
+import { attempt, messageOf } from '../common/errors.ts'
+import { reasonOf } from '../common/reasons.ts'
+import { CommandFailed } from './args.ts'
+import { ErrorResponse } from './client.ts'
+import type { Context } from './command.ts'
+import { warn } from './input.ts'
+import { formatKeyCount, withProgress } from './progress.ts'
 
 /** Maximum entries in one request. */
 const BATCH_ENTRIES_MAX = 1_000

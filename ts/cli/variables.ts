@@ -1,6 +1,6 @@
 // The environment variables of the command line.
-import { variable } from '../options/environment.js'
-import { type Args, UsageError } from './args.js'
+import { variable } from '../options/environment.ts'
+import { type Args, UsageError } from './args.ts'
 
 /**
  * Returns the address of the member's HTTP API: from `--http`, else from `HEARSAY_HTTP`, else the default.

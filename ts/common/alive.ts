@@ -1,4 +1,4 @@
-import { DELAY_MAX_MS, setInterval } from './timers.js'
+import { DELAY_MAX_MS, setInterval } from './timers.ts'
 
 // Keeps the process alive while a call is pending, even after `cluster.unref()`. Node.js would otherwise exit
 // silently in the middle of an `await`.

@@ -1,4 +1,4 @@
-import { type AttachedCache, type DataHandover, internalsOf } from '../internals.js'
+import { type AttachedCache, type DataHandover, internalsOf } from '../internals.ts'
 
 /**
  * @internal Registers a cache with its cluster, and returns a function that unregisters it. Cache names are

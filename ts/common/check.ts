@@ -1,7 +1,7 @@
 import { inspect } from 'node:util'
 import { distance as levenshtein } from 'fastest-levenshtein'
-import { HearsayError, messageOf } from './errors.js'
-import { withReason } from './reasons.js'
+import { HearsayError, messageOf } from './errors.ts'
+import { withReason } from './reasons.ts'
 
 // Validators for single values. The validators for options and arguments are composed from these.
 

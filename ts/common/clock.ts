@@ -1,5 +1,5 @@
-import { beginWait, endWait } from './alive.js'
-import { after, performance, type Timer } from './timers.js'
+import { beginWait, endWait } from './alive.ts'
+import { after, performance, type Timer } from './timers.ts'
 
 /** A source of time, which tests replace with virtual time. Its timers do not keep the process alive. */
 export class Clock {

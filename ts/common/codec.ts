@@ -1,7 +1,7 @@
 import { types } from 'node:util'
-import { type Check, isThenable, show, wrong } from './check.js'
-import { attempt, HearsayError, isError, messageOf } from './errors.js'
-import { perProcess } from './per-process.js'
+import { type Check, isThenable, show, wrong } from './check.ts'
+import { attempt, HearsayError, isError, messageOf } from './errors.ts'
+import { perProcess } from './per-process.ts'
 
 /** Validates a `codec` option: the name of a built-in codec, or an object with `encode` and `decode`. */
 export const codec: Check<Codec> = (value, path) => {

@@ -1,8 +1,8 @@
 import { AsyncResource } from 'node:async_hooks'
 import type { EventEmitter } from 'node:events'
-import { show } from './check.js'
-import { HearsayError } from './errors.js'
-import { outsideTrace } from './untraced.js'
+import { show } from './check.ts'
+import { HearsayError } from './errors.ts'
+import { outsideTrace } from './untraced.ts'
 
 type Listener = (...args: unknown[]) => unknown
 

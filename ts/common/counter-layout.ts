@@ -26,7 +26,7 @@
 //   Otherwise it writes a base, so that an old disk cannot bring the saved parts back. That loses additions
 //   to the base's last period by members that have not received the base yet.
 
-import { type Shape, tupleOf } from './shapes.js'
+import { type Shape, tupleOf } from './shapes.ts'
 
 /** A set of counters is stored in the namespace with this prefix and the set's name. */
 export const COUNTERS_NAMESPACE_PREFIX = 'counters/'

@@ -1,4 +1,4 @@
-import { internalsOf } from '../internals.js'
+import { internalsOf } from '../internals.ts'
 
 /**
  * @internal Increases the counter `metrics().dropped[cause]` by `more`. Adding 0 creates the counter in

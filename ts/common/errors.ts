@@ -1,6 +1,6 @@
-import { brandAcrossCopies } from './per-process.js'
-import { reasonOf, withReason } from './reasons.js'
-import { queueMicrotask } from './timers.js'
+import { brandAcrossCopies } from './per-process.ts'
+import { reasonOf, withReason } from './reasons.ts'
+import { queueMicrotask } from './timers.ts'
 
 const CODES = [
   'ERR_HEARSAY_OPTION',

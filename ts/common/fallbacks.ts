@@ -1,4 +1,4 @@
-import { performance } from './timers.js'
+import { performance } from './timers.ts'
 
 /** Each feature that can give up on a peer, and the weaker result with which it then continues. */
 export const FALLBACK_EFFECTS = {

@@ -1,4 +1,4 @@
-import { performance } from './timers.js'
+import { performance } from './timers.ts'
 
 /**
  * Upper bounds of the histogram buckets, in seconds. They range from a request within one host to the default

@@ -1,8 +1,8 @@
 import { debuglog, format } from 'node:util'
-import { throwLater } from './errors.js'
-import { plain } from './plain.js'
-import { epochMs, setImmediate } from './timers.js'
-import { adaptWinston } from './winston.js'
+import { throwLater } from './errors.ts'
+import { plain } from './plain.ts'
+import { epochMs, setImmediate } from './timers.ts'
+import { adaptWinston } from './winston.ts'
 
 /** A pino-compatible logger, or a winston logger. Levels without a method are not logged. */
 export interface Logger {

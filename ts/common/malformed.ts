@@ -1,4 +1,4 @@
-import { perProcess } from './per-process.js'
+import { perProcess } from './per-process.ts'
 
 /**
  * The number of payloads from other members that failed validation, by namespace. Only namespaces that

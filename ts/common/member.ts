@@ -1,5 +1,5 @@
-import { type Check, fitsUtf8, isThenable, object, oneOf, wrong } from './check.js'
-import { HearsayError } from './errors.js'
+import { type Check, fitsUtf8, isThenable, object, oneOf, wrong } from './check.ts'
+import { HearsayError } from './errors.ts'
 
 /** A member's status. A `suspect` member is not responding, but counts as live until it is declared dead. */
 export type Liveness = 'alive' | 'suspect' | 'dead' | 'left'

@@ -1,4 +1,4 @@
-import { codeOf, type HearsayError } from './errors.js'
+import { codeOf, type HearsayError } from './errors.ts'
 
 /**
  * Why a request to another member failed.

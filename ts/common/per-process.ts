@@ -1,4 +1,4 @@
-import { version } from './version.js'
+import { version } from './version.ts'
 
 const symbolOf = (name: string): symbol => Symbol.for(`hearsay ${version()} ${name}`)
 

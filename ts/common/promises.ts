@@ -1,6 +1,6 @@
-import { offAbort, onAbort } from './abort.js'
-import { AbortError, HearsayError } from './errors.js'
-import { sleep } from './timers.js'
+import { offAbort, onAbort } from './abort.ts'
+import { AbortError, HearsayError } from './errors.ts'
+import { sleep } from './timers.ts'
 
 /**
  * Awaits `promise` for at most `ms` milliseconds, then rejects with `ERR_HEARSAY_TIMEOUT`. The underlying

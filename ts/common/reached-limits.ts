@@ -1,4 +1,4 @@
-import { performance } from './timers.js'
+import { performance } from './timers.ts'
 
 /** How long a reached limit is reported. The addon reports its own limits for the same time. */
 const REPORT_TTL_MS = 60_000

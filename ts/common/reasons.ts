@@ -1,5 +1,5 @@
 // Code decides by the reason of a failure, never by its message, so that every message can be reworded.
-import { perProcess } from './per-process.js'
+import { perProcess } from './per-process.ts'
 
 /** @internal The exact cause of a failure whose public code covers several causes. */
 export type Reason =

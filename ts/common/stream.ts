@@ -1,7 +1,7 @@
-import { offAbort, onAbort } from './abort.js'
-import { BoundedMap } from './bounded.js'
-import { AbortError } from './errors.js'
-import { after, type Timer } from './timers.js'
+import { offAbort, onAbort } from './abort.ts'
+import { BoundedMap } from './bounded.ts'
+import { AbortError } from './errors.ts'
+import { after, type Timer } from './timers.ts'
 
 /** Options of a {@link Stream}. */
 export interface StreamOptions<In, Out> {

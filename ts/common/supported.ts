@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
-import { attempt, HearsayError } from './errors.js'
+import { attempt, HearsayError } from './errors.ts'
 
 /** A range of supported versions: `from` inclusive, `below` exclusive. */
 export type VersionRange = readonly [from: string, below: string]

@@ -1,5 +1,5 @@
-import { Latencies } from './latencies.js'
-import { Tracing } from './tracing.js'
+import { Latencies } from './latencies.ts'
+import { Tracing } from './tracing.ts'
 
 /** @internal The traces and latency histograms of one cluster's public calls. */
 export class Telemetry {

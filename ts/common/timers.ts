@@ -3,7 +3,7 @@
 // import its timers from this file.
 
 import { scheduler } from 'node:timers/promises'
-import { outsideTrace } from './untraced.js'
+import { outsideTrace } from './untraced.ts'
 
 /** Reads a property that may be faked already. The fakes of Sinon, Jest and Vitest link to their originals. */
 function real<T, K extends keyof T & string>(owner: T, name: K): T[K] {

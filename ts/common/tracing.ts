@@ -1,6 +1,6 @@
 import { type TracingChannel, tracingChannel } from 'node:diagnostics_channel'
 import { types } from 'node:util'
-import { type Carrier, decodeCarrier, encodeCarrier, isCarrier } from './carrier.js'
+import { type Carrier, decodeCarrier, encodeCarrier, isCarrier } from './carrier.ts'
 
 /** Describes a traced call or handler invocation. */
 export interface Operation {

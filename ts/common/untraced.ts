@@ -1,7 +1,7 @@
 // Detaches background work from the current trace. Timers, listeners and loops inherit the
 // `AsyncLocalStorage` context of the request that happened to start them. They would otherwise add spans to
 // that request's trace for as long as the process runs (`O7`).
-import { perProcess } from './per-process.js'
+import { perProcess } from './per-process.ts'
 
 /** Runs a function outside any trace, and leaves other `AsyncLocalStorage` stores as they are. */
 type LeaveTrace = <T>(act: () => T) => T

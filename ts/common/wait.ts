@@ -1,4 +1,4 @@
-import { type Check, integer, object, only } from './check.js'
+import { type Check, integer, object, only } from './check.ts'
 
 /** Timeout and cancellation of an asynchronous call. */
 export interface WaitOptions {

@@ -1,5 +1,5 @@
-import { attempt, isError } from './errors.js'
-import { plainJson } from './plain.js'
+import { attempt, isError } from './errors.ts'
+import { plainJson } from './plain.ts'
 
 /** The winston methods for each log level, in order of preference. Syslog levels have no `warn`. */
 const METHODS = { debug: ['debug'], info: ['info'], warn: ['warn', 'warning', 'error'], error: ['error'] }

@@ -1,4 +1,4 @@
-import { internalsOf, type WriteBuffer } from '../internals.js'
+import { internalsOf, type WriteBuffer } from '../internals.ts'
 
 /**
  * @internal Registers a buffer of pending state writes, so that backups, tests and an exiting process can

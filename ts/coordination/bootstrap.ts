@@ -1,7 +1,7 @@
-import { attempt, callAddon } from '../common/errors.js'
-import { checkWait, type WaitOptions } from '../common/wait.js'
-import type { NativeCluster } from '../native.js'
-import type { Locks } from './lock.js'
+import { attempt, callAddon } from '../common/errors.ts'
+import { checkWait, type WaitOptions } from '../common/wait.ts'
+import type { NativeCluster } from '../native.ts'
+import type { Locks } from './lock.ts'
 
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000

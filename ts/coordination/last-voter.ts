@@ -1,5 +1,5 @@
-import { performance, sleep } from '../common/timers.js'
-import type { NativeCluster } from '../native.js'
+import { performance, sleep } from '../common/timers.ts'
+import type { NativeCluster } from '../native.ts'
 
 const POLL_INTERVAL_MS = 50
 

@@ -1,6 +1,6 @@
-import type { Finding } from '../addon/reader.js'
-import { show } from '../common/check.js'
-import { performance, sleep } from '../common/timers.js'
+import type { Finding } from '../addon/reader.ts'
+import { show } from '../common/check.ts'
+import { performance, sleep } from '../common/timers.ts'
 
 /** A function is reported if it still runs this long after its signal was aborted. */
 export const STUCK_AFTER_ABORT_MS = 30_000

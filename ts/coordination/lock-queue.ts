@@ -1,4 +1,4 @@
-import { clearInterval, performance, setInterval } from '../common/timers.js'
+import { clearInterval, performance, setInterval } from '../common/timers.ts'
 
 /**
  * Maximum lock requests that await their first answer. More would delay the messages that the lock

@@ -1,8 +1,8 @@
-import type { Outcome } from '../common/latencies.js'
-import type { LogLevel } from '../common/log.js'
-import type { Telemetry } from '../common/telemetry.js'
-import { performance } from '../common/timers.js'
-import { isInternal } from '../common/tracing.js'
+import type { Outcome } from '../common/latencies.ts'
+import type { LogLevel } from '../common/log.ts'
+import type { Telemetry } from '../common/telemetry.ts'
+import { performance } from '../common/timers.ts'
+import { isInternal } from '../common/tracing.ts'
 
 /**
  * Maximum leader election tasks with their own metric series. Further tasks are summed under the empty name.

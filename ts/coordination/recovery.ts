@@ -1,12 +1,12 @@
 // An operator's recovery of a lost quorum. The addon decides; this file repeats its steps until it has.
-import { object, only } from '../common/check.js'
-import { callAddon, HearsayError } from '../common/errors.js'
-import { performance, sleep } from '../common/timers.js'
-import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
-import { forceLeaveCommand } from '../health/force-leave.js'
-import type { NativeCluster } from '../native.js'
-import { awaitGrant } from './bootstrap.js'
-import type { Locks } from './lock.js'
+import { object, only } from '../common/check.ts'
+import { callAddon, HearsayError } from '../common/errors.ts'
+import { performance, sleep } from '../common/timers.ts'
+import { signal, timeoutMs, type WaitOptions } from '../common/wait.ts'
+import { forceLeaveCommand } from '../health/force-leave.ts'
+import type { NativeCluster } from '../native.ts'
+import { awaitGrant } from './bootstrap.ts'
+import type { Locks } from './lock.ts'
 
 /** Options of `Cluster.recoverQuorum`. `timeoutMs` defaults to 60,000. */
 export interface RecoverQuorumOptions extends WaitOptions {

@@ -1,4 +1,4 @@
-import type { NativeCluster } from '../native.js'
+import type { NativeCluster } from '../native.ts'
 
 /** One of the members that elect the lock coordinator, as listed by `cluster.voters`. */
 export interface Voter {

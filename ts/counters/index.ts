@@ -4,18 +4,18 @@
  * @packageDocumentation
  */
 
-import { checkedCluster } from '../any-cluster.js'
-import type { Cluster } from '../cluster.js'
-import { argument, boolean, fitsUtf8, integer, object, only } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
-import { perProcess } from '../common/per-process.js'
-import { epochMs } from '../common/timers.js'
-import { TTL_MAX_MS } from '../common/ttl.js'
-import { exposedBy, setExposed } from '../state/exposed.js'
-import { ClusterCounters } from './counters.js'
-import type { Counters, CountersCluster, CountersOptions } from './types.js'
+import { checkedCluster } from '../any-cluster.ts'
+import type { Cluster } from '../cluster.ts'
+import { argument, boolean, fitsUtf8, integer, object, only } from '../common/check.ts'
+import { HearsayError } from '../common/errors.ts'
+import { perProcess } from '../common/per-process.ts'
+import { epochMs } from '../common/timers.ts'
+import { TTL_MAX_MS } from '../common/ttl.ts'
+import { exposedBy, setExposed } from '../state/exposed.ts'
+import { ClusterCounters } from './counters.ts'
+import type { Counters, CountersCluster, CountersOptions } from './types.ts'
 
-export type { Counters, CountersCluster, CountersOptions } from './types.js'
+export type { Counters, CountersCluster, CountersOptions } from './types.ts'
 
 const checkName = only<string>('a string of 1 to 55 bytes', (name) => name !== '' && fitsUtf8(name, 55))
 const checkOptions = object({ expose: boolean, ttlMs: integer(1, TTL_MAX_MS) })

@@ -8,12 +8,12 @@ import {
   isSum,
   PERIOD_MS,
   periodOf,
-} from '../common/counter-layout.js'
-import { codeOf } from '../common/errors.js'
-import type { WaitOptions } from '../common/wait.js'
-import type { Inbound } from '../messages/inbound.js'
-import type { State } from '../state/state.js'
-import { REMOVE } from '../state/update.js'
+} from '../common/counter-layout.ts'
+import { codeOf } from '../common/errors.ts'
+import type { WaitOptions } from '../common/wait.ts'
+import type { Inbound } from '../messages/inbound.ts'
+import type { State } from '../state/state.ts'
+import { REMOVE } from '../state/update.ts'
 
 /**
  * How long after a period ends its additions are folded (compacted). This allows 12 hours for a network

@@ -1,8 +1,8 @@
-import { BoundedMap } from '../common/bounded.js'
-import { counterKeyOf, FLOOR_KEY, isSum, periodOf } from '../common/counter-layout.js'
-import { performance } from '../common/timers.js'
-import type { Inbound } from '../messages/inbound.js'
-import type { CounterSnapshot, Ledger } from './ledger.js'
+import { BoundedMap } from '../common/bounded.ts'
+import { counterKeyOf, FLOOR_KEY, isSum, periodOf } from '../common/counter-layout.ts'
+import { performance } from '../common/timers.ts'
+import type { Inbound } from '../messages/inbound.ts'
+import type { CounterSnapshot, Ledger } from './ledger.ts'
 
 /** Maximum number of counters whose sums are cached. */
 const CACHED_SUMS_MAX = 10_000

@@ -1,5 +1,5 @@
-import type { Cluster } from '../cluster.js'
-import type { WaitOptions } from '../common/wait.js'
+import type { Cluster } from '../cluster.ts'
+import type { WaitOptions } from '../common/wait.ts'
 
 /** A `Cluster` with any schema, reduced to the method that counters use. */
 export type CountersCluster = Pick<Cluster, 'namespace'>

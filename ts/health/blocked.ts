@@ -1,5 +1,5 @@
 import { type ELDHistogram, eventLoopUtilization, monitorEventLoopDelay } from 'node:perf_hooks'
-import { clearTimeout, performance, setImmediate, setTimeout } from '../common/timers.js'
+import { clearTimeout, performance, setImmediate, setTimeout } from '../common/timers.ts'
 
 // Measures how long this thread's event loop is blocked, from how late a timer fires. A busy loop is measured
 // with a JavaScript timer. An idle loop uses the native timer of `monitorEventLoopDelay`, which costs a fifth

@@ -1,5 +1,5 @@
-import { messageOf } from '../common/errors.js'
-import { epochMs, performance } from '../common/timers.js'
+import { messageOf } from '../common/errors.ts'
+import { epochMs, performance } from '../common/timers.ts'
 
 /**
  * Maximum leader tasks, and maximum responder topics, whose failures are counted separately. Beyond that, the

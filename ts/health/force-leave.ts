@@ -1,7 +1,7 @@
 // Removing a member that only seems dead can give both sides of a partition a quorum. These texts warn of that.
-import type { Member } from '../common/member.js'
-import { quoteForShell } from '../common/plain.js'
-import type { Health, ProblemCode } from './health.js'
+import type { Member } from '../common/member.ts'
+import { quoteForShell } from '../common/plain.ts'
+import type { Health, ProblemCode } from './health.ts'
 
 /** The default phi at which a heartbeat is overdue. */
 export const PHI_OVERDUE = 8

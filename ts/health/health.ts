@@ -1,4 +1,4 @@
-import type { ProblemCode } from './problem-codes.js'
+import type { ProblemCode } from './problem-codes.ts'
 
 export type { ProblemCode }
 

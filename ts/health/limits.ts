@@ -1,6 +1,6 @@
 // Texts of the health problems about storage limits. Their remedy depends on whether values or tombstones
 // fill the store.
-import type { Finding } from '../addon/reader.js'
+import type { Finding } from '../addon/reader.ts'
 
 /**
  * Message and remedy of the health problem `store-filling`, which warns that the store is nearing a limit.

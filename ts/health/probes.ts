@@ -1,5 +1,5 @@
-import type { Finding } from '../addon/reader.js'
-import { type HealthProbe, internalsOf } from '../internals.js'
+import type { Finding } from '../addon/reader.ts'
+import { type HealthProbe, internalsOf } from '../internals.ts'
 
 /** Lets a feature or an integration add a warning to the health of a running cluster. */
 export function addProbe(cluster: object, probe: HealthProbe): void {

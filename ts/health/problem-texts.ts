@@ -1,12 +1,12 @@
-import type { Finding } from '../addon/reader.js'
-import { show } from '../common/check.js'
-import { formatUtc, quoteForShell } from '../common/plain.js'
-import { withReason } from '../common/reasons.js'
-import { epochMs } from '../common/timers.js'
-import { duration } from '../common/units.js'
-import { forceLeaveAdvice, forceLeaveCommand } from './force-leave.js'
-import type { Problem, ProblemCode } from './health.js'
-import { quotaRemedy, storeFillingText } from './limits.js'
+import type { Finding } from '../addon/reader.ts'
+import { show } from '../common/check.ts'
+import { formatUtc, quoteForShell } from '../common/plain.ts'
+import { withReason } from '../common/reasons.ts'
+import { epochMs } from '../common/timers.ts'
+import { duration } from '../common/units.ts'
+import { forceLeaveAdvice, forceLeaveCommand } from './force-leave.ts'
+import type { Problem, ProblemCode } from './health.ts'
+import { quotaRemedy, storeFillingText } from './limits.ts'
 
 type ProblemText = readonly [message: string, remedy: string]
 

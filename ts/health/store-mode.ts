@@ -1,8 +1,8 @@
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { attempt } from '../common/errors.js'
-import type { Log } from '../common/log.js'
-import { quoteForShell } from '../common/plain.js'
+import { attempt } from '../common/errors.ts'
+import type { Log } from '../common/log.ts'
+import { quoteForShell } from '../common/plain.ts'
 
 const OTHERS_READ_BIT = 0o004
 const OTHERS_EXECUTE_BIT = 0o001

@@ -6,16 +6,16 @@
 import type { EventEmitter } from 'node:events'
 // @ts-expect-error: its types are in a separate package
 import session from 'express-session'
-import { type AnyCluster, type ClusterSource, untilSynced } from '../any-cluster.js'
-import { integer, object, text, wrongArgument } from '../common/check.js'
-import { messageOf } from '../common/errors.js'
-import { checkVersion } from '../common/supported.js'
-import { nextTick } from '../common/timers.js'
-import { TTL_MAX_MS } from '../common/ttl.js'
-import { FirstUse } from '../first-use.js'
-import { quota as checkQuota, type Quota } from '../namespace.js'
-import type { SessionCookie } from './common/sessions/stored.js'
-import { type Sessions, sessionsOf } from './common/sessions.js'
+import { type AnyCluster, type ClusterSource, untilSynced } from '../any-cluster.ts'
+import { integer, object, text, wrongArgument } from '../common/check.ts'
+import { messageOf } from '../common/errors.ts'
+import { checkVersion } from '../common/supported.ts'
+import { nextTick } from '../common/timers.ts'
+import { TTL_MAX_MS } from '../common/ttl.ts'
+import { FirstUse } from '../first-use.ts'
+import { quota as checkQuota, type Quota } from '../namespace.ts'
+import type { SessionCookie } from './common/sessions/stored.ts'
+import { type Sessions, sessionsOf } from './common/sessions.ts'
 
 checkVersion('express-session')
 

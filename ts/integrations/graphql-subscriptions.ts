@@ -5,13 +5,13 @@
  */
 
 import { PubSubEngine } from 'graphql-subscriptions'
-import type { ClusterSource } from '../any-cluster.js'
-import { knownOptions, show } from '../common/check.js'
-import { HearsayError, stoppedError } from '../common/errors.js'
-import { checkVersion } from '../common/supported.js'
-import type { FirstUse } from '../first-use.js'
-import { type OnStop, stopsOf } from './common/stop.js'
-import { type Subscribers, subscribersOn } from './common/subscribers.js'
+import type { ClusterSource } from '../any-cluster.ts'
+import { knownOptions, show } from '../common/check.ts'
+import { HearsayError, stoppedError } from '../common/errors.ts'
+import { checkVersion } from '../common/supported.ts'
+import type { FirstUse } from '../first-use.ts'
+import { type OnStop, stopsOf } from './common/stop.ts'
+import { type Subscribers, subscribersOn } from './common/subscribers.ts'
 
 checkVersion('graphql-subscriptions')
 

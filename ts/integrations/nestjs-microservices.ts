@@ -4,5 +4,5 @@
  * @packageDocumentation
  */
 
-export { type ClientOptions, HearsayClient } from './nestjs/client.js'
-export { HearsayContext, HearsayServer, type ServerOptions } from './nestjs/server.js'
+export { type ClientOptions, HearsayClient } from './nestjs/client.ts'
+export { HearsayContext, HearsayServer, type ServerOptions } from './nestjs/server.ts'

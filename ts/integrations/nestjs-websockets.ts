@@ -5,9 +5,9 @@
  */
 import type { INestApplicationContext } from '@nestjs/common'
 import { IoAdapter } from '@nestjs/platform-socket.io'
-import type { ClusterSource } from '../any-cluster.js'
-import { checkVersion } from '../common/supported.js'
-import { type AdapterOptions, createAdapter } from './socket-io.js'
+import type { ClusterSource } from '../any-cluster.ts'
+import { checkVersion } from '../common/supported.ts'
+import { type AdapterOptions, createAdapter } from './socket-io.ts'
 
 checkVersion('@nestjs/platform-socket.io')
 

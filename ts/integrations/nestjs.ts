@@ -5,13 +5,13 @@
  */
 import type { DynamicModule, FactoryProvider, ModuleMetadata } from '@nestjs/common'
 import { HttpAdapterHost } from '@nestjs/core'
-import { Cluster } from '../cluster.js'
-import { knownOptions, notPromise } from '../common/check.js'
-import { checkVersion } from '../common/supported.js'
-import type { LazyCluster } from '../lazy-cluster.js'
-import { type ClosableServer, shutDown } from '../operation/shutdown.js'
-import type { ClusterOptions } from '../options/options.js'
-import { optionalTimeoutMs } from './common/host-number.js'
+import { Cluster } from '../cluster.ts'
+import { knownOptions, notPromise } from '../common/check.ts'
+import { checkVersion } from '../common/supported.ts'
+import type { LazyCluster } from '../lazy-cluster.ts'
+import { type ClosableServer, shutDown } from '../operation/shutdown.ts'
+import type { ClusterOptions } from '../options/options.ts'
+import { optionalTimeoutMs } from './common/host-number.ts'
 
 checkVersion('@nestjs/core')
 

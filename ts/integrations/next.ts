@@ -3,20 +3,20 @@
  *
  * @packageDocumentation
  */
-import type { ClusterSource } from '../any-cluster.js'
-import type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next/static.js'
-import type { SharedTags } from '../cache/next/tags.js'
-import type { NextEntry, NextUseCacheHandler } from '../cache/next/use-cache.js'
-import type { Cluster } from '../cluster.js'
+import type { ClusterSource } from '../any-cluster.ts'
+import type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next/static.ts'
+import type { SharedTags } from '../cache/next/tags.ts'
+import type { NextEntry, NextUseCacheHandler } from '../cache/next/use-cache.ts'
+import type { Cluster } from '../cluster.ts'
 
-export type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next/static.js'
+export type { NextCacheHandler, NextCacheHandlerClass, OwnCacheHandlerClass } from '../cache/next/static.ts'
 
 /**
  * Loads the code that needs Node.js. Next.js also bundles this file for its edge runtime, where it inlines
  * `NEXT_RUNTIME` and drops the import as dead code.
  */
-const loadNodeRuntime = (): Promise<typeof import('./next/node-runtime.js')> | undefined =>
-  process.env.NEXT_RUNTIME === 'edge' ? undefined : import('./next/node-runtime.js')
+const loadNodeRuntime = (): Promise<typeof import('./next/node-runtime.ts')> | undefined =>
+  process.env.NEXT_RUNTIME === 'edge' ? undefined : import('./next/node-runtime.ts')
 
 // The standalone output never calls `withHearsay`, but loads this file as its cache handler when it starts.
 const standaloneConfig = process.env.__NEXT_PRIVATE_STANDALONE_CONFIG

@@ -4,22 +4,22 @@
  * @packageDocumentation
  */
 
-import { isRunning } from '../addon/natives.js'
-import type { ClusterSource } from '../any-cluster.js'
-import type { Cluster } from '../cluster.js'
-import { knownOptions } from '../common/check.js'
-import { codeOf, messageOf } from '../common/errors.js'
-import { DRAINING_TAG } from '../common/member.js'
-import type { SchemaShape } from '../common/schema.js'
-import { checkVersion } from '../common/supported.js'
-import { TTL_MAX_MS } from '../common/ttl.js'
-import { FirstUse } from '../first-use.js'
-import { internalsOf } from '../internals.js'
-import { hostNumber, optionalTimeoutMs } from './common/host-number.js'
-import { ActiveRuns } from './node-cron/active-runs.js'
-import { BackgroundRuns } from './node-cron/background-runs.js'
-import { pollUntil } from './node-cron/poll.js'
-import { TaskLocks } from './node-cron/task-locks.js'
+import { isRunning } from '../addon/natives.ts'
+import type { ClusterSource } from '../any-cluster.ts'
+import type { Cluster } from '../cluster.ts'
+import { knownOptions } from '../common/check.ts'
+import { codeOf, messageOf } from '../common/errors.ts'
+import { DRAINING_TAG } from '../common/member.ts'
+import type { SchemaShape } from '../common/schema.ts'
+import { checkVersion } from '../common/supported.ts'
+import { TTL_MAX_MS } from '../common/ttl.ts'
+import { FirstUse } from '../first-use.ts'
+import { internalsOf } from '../internals.ts'
+import { hostNumber, optionalTimeoutMs } from './common/host-number.ts'
+import { ActiveRuns } from './node-cron/active-runs.ts'
+import { BackgroundRuns } from './node-cron/background-runs.ts'
+import { pollUntil } from './node-cron/poll.ts'
+import { TaskLocks } from './node-cron/task-locks.ts'
 
 /**
  * Minimum time for which the cluster remembers that a scheduled run was started. A server whose clock is

@@ -5,18 +5,18 @@
  */
 
 import { context, metrics, ROOT_CONTEXT, trace } from '@opentelemetry/api'
-import { type ClusterSource, checkedCluster } from '../any-cluster.js'
-import type { Cluster } from '../cluster.js'
-import { callable, object } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
-import type { SchemaShape } from '../common/schema.js'
-import { checkVersion } from '../common/supported.js'
-import { setLeaveTrace } from '../common/untraced.js'
-import { version } from '../common/version.js'
-import { FirstUse } from '../first-use.js'
-import { internalsOf } from '../internals.js'
-import { exportMetrics } from './opentelemetry/metrics.js'
-import { SpanTracer } from './opentelemetry/spans.js'
+import { type ClusterSource, checkedCluster } from '../any-cluster.ts'
+import type { Cluster } from '../cluster.ts'
+import { callable, object } from '../common/check.ts'
+import { HearsayError } from '../common/errors.ts'
+import type { SchemaShape } from '../common/schema.ts'
+import { checkVersion } from '../common/supported.ts'
+import { setLeaveTrace } from '../common/untraced.ts'
+import { version } from '../common/version.ts'
+import { FirstUse } from '../first-use.ts'
+import { internalsOf } from '../internals.ts'
+import { exportMetrics } from './opentelemetry/metrics.ts'
+import { SpanTracer } from './opentelemetry/spans.ts'
 
 const instrumentOptions = object({ template: callable })
 

@@ -4,15 +4,15 @@
  * @packageDocumentation
  */
 
-import type { ClusterSource } from '../any-cluster.js'
-import { offAbort, onAbort } from '../common/abort.js'
-import { knownOptions } from '../common/check.js'
-import { attempt, stoppedError } from '../common/errors.js'
-import { stopsOf } from './common/stop.js'
-import { subscribersOn } from './common/subscribers.js'
+import type { ClusterSource } from '../any-cluster.ts'
+import { offAbort, onAbort } from '../common/abort.ts'
+import { knownOptions } from '../common/check.ts'
+import { attempt, stoppedError } from '../common/errors.ts'
+import { stopsOf } from './common/stop.ts'
+import { subscribersOn } from './common/subscribers.ts'
 
-export { type EventsOptions, HearsayEvents, type SubscribeOptions } from './pubsub/events.js'
-export { resumableStream, type StreamPublisher, type StreamSubscriber } from './pubsub/resumable-stream.js'
+export { type EventsOptions, HearsayEvents, type SubscribeOptions } from './pubsub/events.ts'
+export { resumableStream, type StreamPublisher, type StreamSubscriber } from './pubsub/resumable-stream.ts'
 
 /** Options of {@link eventTarget}. */
 export interface TargetOptions {

@@ -4,12 +4,12 @@
  * @packageDocumentation
  */
 
-import type { ClusterSource } from '../any-cluster.js'
-import { HearsayError } from '../common/errors.js'
-import { checkVersion } from '../common/supported.js'
-import { applicationEpochMs } from '../common/timers.js'
-import { type Counting, countingOn } from './rate-limit/counters.js'
-import type { Count, CounterOp, Hit, OverLimitPolicy } from './rate-limit/counts.js'
+import type { ClusterSource } from '../any-cluster.ts'
+import { HearsayError } from '../common/errors.ts'
+import { checkVersion } from '../common/supported.ts'
+import { applicationEpochMs } from '../common/timers.ts'
+import { type Counting, countingOn } from './rate-limit/counters.ts'
+import type { Count, CounterOp, Hit, OverLimitPolicy } from './rate-limit/counts.ts'
 import {
   checkOptions,
   DEFAULT_WINDOW_MS,
@@ -19,10 +19,10 @@ import {
   type RateLimitOptions,
   requirePrefixIfComputed,
   windowMsOf,
-} from './rate-limit/options.js'
+} from './rate-limit/options.ts'
 
-export type { RateLimitOptions } from './rate-limit/options.js'
-export { HearsayThrottlerStorage, type ThrottlerRecord } from './rate-limit/throttler.js'
+export type { RateLimitOptions } from './rate-limit/options.ts'
+export { HearsayThrottlerStorage, type ThrottlerRecord } from './rate-limit/throttler.ts'
 
 /** A key's hit count, and the end of its window. */
 export interface Hits {

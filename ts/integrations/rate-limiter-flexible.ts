@@ -9,13 +9,13 @@ import {
   RateLimiterRes,
   type RateLimiterStoreAbstract,
 } from 'rate-limiter-flexible'
-import type { ClusterSource } from '../any-cluster.js'
-import { notPromise, wrongArgument } from '../common/check.js'
-import { checkVersion } from '../common/supported.js'
-import { hostNumber } from './common/host-number.js'
-import { type Counting, countingOn } from './rate-limit/counters.js'
-import { type Count, type CounterOp, FOREVER_MS } from './rate-limit/counts.js'
-import { checkOptions, defaultPrefixOf, limitOf } from './rate-limit/options.js'
+import type { ClusterSource } from '../any-cluster.ts'
+import { notPromise, wrongArgument } from '../common/check.ts'
+import { checkVersion } from '../common/supported.ts'
+import { hostNumber } from './common/host-number.ts'
+import { type Counting, countingOn } from './rate-limit/counters.ts'
+import { type Count, type CounterOp, FOREVER_MS } from './rate-limit/counts.ts'
+import { checkOptions, defaultPrefixOf, limitOf } from './rate-limit/options.ts'
 
 checkVersion('rate-limiter-flexible')
 

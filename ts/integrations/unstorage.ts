@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 
-import { shortenTombstones } from '../addon/natives.js'
+import { shortenTombstones } from '../addon/natives.ts'
 import {
   type AnyCluster,
   type ClusterSource,
@@ -13,21 +13,21 @@ import {
   spreadToAll,
   untilSyncEnds,
   untilSynced,
-} from '../any-cluster.js'
-import type { Cache } from '../cache/types.js'
-import { fitsUtf8, knownOptions } from '../common/check.js'
-import { throwLater } from '../common/errors.js'
-import { performance } from '../common/timers.js'
-import { TTL_MAX_MS } from '../common/ttl.js'
-import { FirstUse, isNextBuild } from '../first-use.js'
-import { fallbacksOf } from '../internals.js'
-import { processMember } from '../lazy-cluster.js'
-import { Inbound } from '../messages/inbound.js'
-import type { Quota } from '../namespace.js'
-import type { State } from '../state/state.js'
-import { SPACES } from '../state/watchers.js'
-import { hostNumber } from './common/host-number.js'
-import { inMemoryDriver } from './unstorage/in-memory.js'
+} from '../any-cluster.ts'
+import type { Cache } from '../cache/types.ts'
+import { fitsUtf8, knownOptions } from '../common/check.ts'
+import { throwLater } from '../common/errors.ts'
+import { performance } from '../common/timers.ts'
+import { TTL_MAX_MS } from '../common/ttl.ts'
+import { FirstUse, isNextBuild } from '../first-use.ts'
+import { fallbacksOf } from '../internals.ts'
+import { processMember } from '../lazy-cluster.ts'
+import { Inbound } from '../messages/inbound.ts'
+import type { Quota } from '../namespace.ts'
+import type { State } from '../state/state.ts'
+import { SPACES } from '../state/watchers.ts'
+import { hostNumber } from './common/host-number.ts'
+import { inMemoryDriver } from './unstorage/in-memory.ts'
 import {
   fullKeyOf,
   isShortened,
@@ -37,7 +37,7 @@ import {
   storedPrefixOf,
   textOf,
   toStored,
-} from './unstorage/long-keys.js'
+} from './unstorage/long-keys.ts'
 
 /**
  * TTL of an item that is stored in a cache without a TTL. It is a year, so the item stays until it is

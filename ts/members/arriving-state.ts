@@ -1,6 +1,6 @@
-import { codeOf } from '../common/errors.js'
-import { performance } from '../common/timers.js'
-import type { Waiters } from './ready.js'
+import { codeOf } from '../common/errors.ts'
+import { performance } from '../common/timers.ts'
+import type { Waiters } from './ready.ts'
 
 /** The longest that `start` waits beyond `joinTimeoutMs` for a state that is arriving. */
 const WAIT_MAX_MS = 10_000

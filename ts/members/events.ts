@@ -1,9 +1,9 @@
-import { MemberEvent, type NativeEvent } from '../addon/packed.js'
-import type { PartitionHealed } from '../addon/reader.js'
-import { HearsayError } from '../common/errors.js'
-import type { LogLevel } from '../common/log.js'
-import type { Member } from '../common/member.js'
-import type { Problem } from '../health/health.js'
+import { MemberEvent, type NativeEvent } from '../addon/packed.ts'
+import type { PartitionHealed } from '../addon/reader.ts'
+import { HearsayError } from '../common/errors.ts'
+import type { LogLevel } from '../common/log.ts'
+import type { Member } from '../common/member.ts'
+import type { Problem } from '../health/health.ts'
 
 /** The argument of the `seedFailed` event. */
 export interface SeedFailed {

@@ -1,10 +1,10 @@
-import { Backoff } from '../common/backoff.js'
-import { HearsayError, messageOf } from '../common/errors.js'
-import { clearTimeout, performance, setTimeout, sleep } from '../common/timers.js'
-import type { SeedTrouble } from '../health/health.js'
-import type { SeedCensus } from '../native.js'
-import { SEEDS_MAX, type SeedFunction, seed, seedList } from '../options/check.js'
-import type { SeedFailed } from './events.js'
+import { Backoff } from '../common/backoff.ts'
+import { HearsayError, messageOf } from '../common/errors.ts'
+import { clearTimeout, performance, setTimeout, sleep } from '../common/timers.ts'
+import type { SeedTrouble } from '../health/health.ts'
+import type { SeedCensus } from '../native.ts'
+import { SEEDS_MAX, type SeedFunction, seed, seedList } from '../options/check.ts'
+import type { SeedFailed } from './events.ts'
 
 /**
  * While this member is alone, the interval between calls of the seed function doubles from the minimum to the

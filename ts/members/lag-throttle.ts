@@ -1,5 +1,5 @@
-import { after, setImmediate, type Timer } from '../common/timers.js'
-import type { Lagged } from './events.js'
+import { after, setImmediate, type Timer } from '../common/timers.ts'
+import type { Lagged } from './events.ts'
 
 /**
  * Combines frequent reports of lag. For each source, the first report is forwarded in the next turn of the

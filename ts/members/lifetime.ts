@@ -1,8 +1,8 @@
-import type { NativeEvent } from '../addon/packed.js'
-import { HearsayError } from '../common/errors.js'
-import { after, clearInterval, DELAY_MAX_MS, setInterval, type Timer } from '../common/timers.js'
-import { watchLoop } from '../health/blocked.js'
-import type { PortSharing } from './port-sharing.js'
+import type { NativeEvent } from '../addon/packed.ts'
+import { HearsayError } from '../common/errors.ts'
+import { after, clearInterval, DELAY_MAX_MS, setInterval, type Timer } from '../common/timers.ts'
+import { watchLoop } from '../health/blocked.ts'
+import type { PortSharing } from './port-sharing.ts'
 
 /**
  * How long a stopping cluster waits for the native thread to confirm the stop. The cluster then counts as

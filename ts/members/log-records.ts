@@ -1,6 +1,6 @@
-import type { NativeEvent } from '../addon/packed.js'
-import type { Log } from '../common/log.js'
-import { after } from '../common/timers.js'
+import type { NativeEvent } from '../addon/packed.ts'
+import type { Log } from '../common/log.ts'
+import { after } from '../common/timers.ts'
 
 /**
  * A member of another cluster is logged only after this delay. Processes that start together can briefly form

@@ -1,8 +1,8 @@
-import { readMember, readMembers } from '../addon/packed.js'
-import { callAddon } from '../common/errors.js'
-import { type checkMemberFilter, hasTags, isLive, type Member } from '../common/member.js'
-import { epochMs } from '../common/timers.js'
-import type { NativeCluster } from '../native.js'
+import { readMember, readMembers } from '../addon/packed.ts'
+import { callAddon } from '../common/errors.ts'
+import { type checkMemberFilter, hasTags, isLive, type Member } from '../common/member.ts'
+import { epochMs } from '../common/timers.ts'
+import type { NativeCluster } from '../native.ts'
 
 /** The members that match a validated filter, sorted by name. */
 export function listMembers(

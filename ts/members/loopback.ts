@@ -1,6 +1,6 @@
 import { networkInterfaces } from 'node:os'
-import { HearsayError } from '../common/errors.js'
-import { reasonOf, withReason } from '../common/reasons.js'
+import { HearsayError } from '../common/errors.ts'
+import { reasonOf, withReason } from '../common/reasons.ts'
 
 /** Whether the host of `host:port` is an address of this machine. */
 export function isLocalAddress(address: string): boolean {

@@ -1,5 +1,5 @@
-import { attempt, callAddon } from '../common/errors.js'
-import type { NativeCluster } from '../native.js'
+import { attempt, callAddon } from '../common/errors.ts'
+import type { NativeCluster } from '../native.ts'
 
 /**
  * Reference counts for `cluster.observe`: heartbeats with a member stop when its last observer is removed.

@@ -1,8 +1,8 @@
-import { packedMembers } from '../addon/natives.js'
-import { attempt } from '../common/errors.js'
-import type { Member } from '../common/member.js'
-import { isLive } from '../common/member.js'
-import type { Lagged } from './events.js'
+import { packedMembers } from '../addon/natives.ts'
+import { attempt } from '../common/errors.ts'
+import type { Member } from '../common/member.ts'
+import { isLive } from '../common/member.ts'
+import type { Lagged } from './events.ts'
 
 /** Receives the process instances that come and go. A change can be reported twice. */
 export interface PeerFollower {

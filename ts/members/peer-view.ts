@@ -5,10 +5,10 @@ import {
   type Responsiveness,
   WAITING_FEATURES,
   type WaitingFeature,
-} from '../common/responsiveness.js'
-import type { RoundTrips } from '../common/round-trips.js'
-import type { BlockedLoops } from '../native.js'
-import { Probes } from './probes.js'
+} from '../common/responsiveness.ts'
+import type { RoundTrips } from '../common/round-trips.ts'
+import type { BlockedLoops } from '../native.ts'
+import { Probes } from './probes.ts'
 
 /** How long a member that has resumed waits on a LAN until its peers acknowledge that. */
 const RESUME_TIMEOUT_MS = 500

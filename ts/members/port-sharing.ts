@@ -1,14 +1,14 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { warnOnce } from '../common/check.js'
-import { codeOf, type HearsayError } from '../common/errors.js'
-import { perProcess } from '../common/per-process.js'
-import { reasonOf } from '../common/reasons.js'
-import { sleep } from '../common/timers.js'
-import type { CheckedOptions } from '../options/check.js'
-import { isManagedWorker } from '../options/workers.js'
-import { isLocalAddress } from './loopback.js'
-import type { Waiters } from './ready.js'
+import { warnOnce } from '../common/check.ts'
+import { codeOf, type HearsayError } from '../common/errors.ts'
+import { perProcess } from '../common/per-process.ts'
+import { reasonOf } from '../common/reasons.ts'
+import { sleep } from '../common/timers.ts'
+import type { CheckedOptions } from '../options/check.ts'
+import { isManagedWorker } from '../options/workers.ts'
+import { isLocalAddress } from './loopback.ts'
+import type { Waiters } from './ready.ts'
 
 /** Maximum member names that `startNamed` tries after name conflicts, including the configured name. */
 const NAME_ATTEMPTS_MAX = 4

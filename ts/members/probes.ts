@@ -1,4 +1,4 @@
-import type { RoundTrips } from '../common/round-trips.js'
+import type { RoundTrips } from '../common/round-trips.ts'
 
 /** How often unanswered probes are checked. */
 const CHECK_INTERVAL_MS = 500

@@ -1,6 +1,6 @@
-import { HearsayError } from '../common/errors.js'
-import { untilAborted } from '../common/promises.js'
-import { after, clearInterval, setInterval } from '../common/timers.js'
+import { HearsayError } from '../common/errors.ts'
+import { untilAborted } from '../common/promises.ts'
+import { after, clearInterval, setInterval } from '../common/timers.ts'
 
 /**
  * How often pending `waitFor` and `ready` calls check their condition. Events cover most changes, but no

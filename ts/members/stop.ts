@@ -1,4 +1,4 @@
-import { internalsOf } from '../internals.js'
+import { internalsOf } from '../internals.ts'
 
 const listenersOf = new WeakMap<object, Set<() => void>>()
 

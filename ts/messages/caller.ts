@@ -1,5 +1,5 @@
-import type { Cancellation } from './cancellation.js'
-import type { Sender } from './handlers.js'
+import type { Cancellation } from './cancellation.ts'
+import type { Sender } from './handlers.ts'
 
 /** The sender of a request or query, as its responder sees it. */
 export interface Caller extends Sender {

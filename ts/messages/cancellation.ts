@@ -1,6 +1,6 @@
-import { attempt } from '../common/errors.js'
-import { refreshingSignal } from '../common/signal.js'
-import type { NativeCluster } from '../native.js'
+import { attempt } from '../common/errors.ts'
+import { refreshingSignal } from '../common/signal.ts'
+import type { NativeCluster } from '../native.ts'
 
 /** Passes the news that a caller has stopped waiting to the call that this member runs for it. */
 export class Cancellations {

@@ -1,7 +1,7 @@
 // Encodes the error that a responder threw, for the caller (`O6`). The plain format is the message in UTF-8.
 // The detailed format is `0xFF | length u16 | JSON [name, code] | message`.
 
-import { attempt, HearsayError, messageOf } from '../common/errors.js'
+import { attempt, HearsayError, messageOf } from '../common/errors.ts'
 
 /** First byte of an encoded error that includes its name and code. This byte never occurs in UTF-8 text. */
 const DETAILED_ERROR_MARKER = 0xff

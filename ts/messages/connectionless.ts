@@ -1,4 +1,4 @@
-import type { WaitOptions } from '../common/wait.js'
+import type { WaitOptions } from '../common/wait.ts'
 
 /** A registered symbol, because another bundled copy of hearsay may have started the cluster. */
 const CONNECTIONLESS = Symbol.for('hearsay.connectionless')

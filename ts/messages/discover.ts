@@ -1,4 +1,4 @@
-import { DRAINING_TAG, isLive, type Member } from '../common/member.js'
+import { DRAINING_TAG, isLive, type Member } from '../common/member.ts'
 
 /**
  * The live members that have the `wanted` tags, in the order of `Cluster.discover`. No member is left out for its

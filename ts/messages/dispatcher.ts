@@ -1,7 +1,7 @@
-import { throwLater } from '../common/errors.js'
-import { performance } from '../common/timers.js'
-import type { Incoming } from './envelope.js'
-import { afterMicrotasks, flushAndYield, TIME_SLICE_MS } from './pacing.js'
+import { throwLater } from '../common/errors.ts'
+import { performance } from '../common/timers.ts'
+import type { Incoming } from './envelope.ts'
+import { afterMicrotasks, flushAndYield, TIME_SLICE_MS } from './pacing.ts'
 
 /** A request of another member. */
 export interface RequestMessage extends Incoming {

@@ -1,6 +1,6 @@
-import { HearsayError } from '../common/errors.js'
-import type { LimitReached } from '../common/reached-limits.js'
-import type { Incoming } from './envelope.js'
+import { HearsayError } from '../common/errors.ts'
+import type { LimitReached } from '../common/reached-limits.ts'
+import type { Incoming } from './envelope.ts'
 
 /** Capacity of the buffer: all payloads, plus {@link MESSAGE_OVERHEAD_BYTES} for each. */
 const BUFFER_BYTES_MAX = 16 << 20

@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer'
-import type { RawMessage } from '../addon/reader.js'
+import type { RawMessage } from '../addon/reader.ts'
 
 /**
  * Topic of a message that is wrapped with its trace context. `crates/messages/src/context.rs` writes the

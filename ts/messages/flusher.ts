@@ -1,6 +1,6 @@
-import { attempt } from '../common/errors.js'
-import { nextTick, setImmediate } from '../common/timers.js'
-import type { NativeCluster } from '../native.js'
+import { attempt } from '../common/errors.ts'
+import { nextTick, setImmediate } from '../common/timers.ts'
+import type { NativeCluster } from '../native.ts'
 
 /**
  * Once this many requests and answers are queued, they are sent without waiting for the end of the event loop

@@ -1,7 +1,7 @@
-import { wrongArgument } from '../common/check.js'
-import { type Codec, decode } from '../common/codec.js'
-import { bound } from '../common/context.js'
-import type { Operation, Tracing } from '../common/tracing.js'
+import { wrongArgument } from '../common/check.ts'
+import { type Codec, decode } from '../common/codec.ts'
+import { bound } from '../common/context.ts'
+import type { Operation, Tracing } from '../common/tracing.ts'
 
 /** The sender of a message or request. */
 export interface Sender {

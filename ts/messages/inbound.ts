@@ -1,12 +1,12 @@
-import { codeOf, HearsayError } from '../common/errors.js'
-import { countMalformed, expectMalformed } from '../common/malformed.js'
-import type { Shape } from '../common/shapes.js'
-import { outsideTrace } from '../common/untraced.js'
-import type { State, WatchOptions } from '../state/state.js'
-import type { AnyMember, AnyOptions } from './balancer.js'
-import type { Sender } from './handlers.js'
-import type { Messaging } from './messaging.js'
-import type { RespondOptions } from './responders.js'
+import { codeOf, HearsayError } from '../common/errors.ts'
+import { countMalformed, expectMalformed } from '../common/malformed.ts'
+import type { Shape } from '../common/shapes.ts'
+import { outsideTrace } from '../common/untraced.ts'
+import type { State, WatchOptions } from '../state/state.ts'
+import type { AnyMember, AnyOptions } from './balancer.ts'
+import type { Sender } from './handlers.ts'
+import type { Messaging } from './messaging.ts'
+import type { RespondOptions } from './responders.ts'
 
 /** The methods of a namespace through which data arrives. */
 type InboundNamespace = Pick<Messaging, 'subscribe' | 'respond' | 'request'> & { state: State }

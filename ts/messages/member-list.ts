@@ -1,5 +1,5 @@
-import { readMembers } from '../addon/packed.js'
-import type { Member } from '../common/member.js'
+import { readMembers } from '../addon/packed.ts'
+import type { Member } from '../common/member.ts'
 
 /**
  * Returns a function that lists the members. It decodes them only if their packed form has changed, because

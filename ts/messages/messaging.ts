@@ -1,5 +1,5 @@
-import { rejectOptions } from '../common/check.js'
-import { Emitter } from '../common/emitter.js'
+import { rejectOptions } from '../common/check.ts'
+import { Emitter } from '../common/emitter.ts'
 import type {
   AnswerOf,
   BareQueryOf,
@@ -10,17 +10,17 @@ import type {
   QueryPayloadOf,
   SchemaShape,
   TopicOf,
-} from '../common/schema.js'
-import type { WaitOptions } from '../common/wait.js'
-import type { ClusterEvents } from '../members/events.js'
-import type { AnyMember, AnyOptions } from './balancer.js'
-import type { Caller } from './caller.js'
-import type { Handler, Sender } from './handlers.js'
-import type { Sent } from './publisher.js'
-import type { Answers, QueryOptions } from './queries.js'
-import type { RespondOptions } from './responders.js'
-import type { MessageRouter } from './router.js'
-import type { Space } from './topic.js'
+} from '../common/schema.ts'
+import type { WaitOptions } from '../common/wait.ts'
+import type { ClusterEvents } from '../members/events.ts'
+import type { AnyMember, AnyOptions } from './balancer.ts'
+import type { Caller } from './caller.ts'
+import type { Handler, Sender } from './handlers.ts'
+import type { Sent } from './publisher.ts'
+import type { Answers, QueryOptions } from './queries.ts'
+import type { RespondOptions } from './responders.ts'
+import type { MessageRouter } from './router.ts'
+import type { Space } from './topic.ts'
 
 /** Pub/sub and RPC, available on a cluster and on each of its namespaces. */
 export interface Messaging<S extends SchemaShape = NoSchema> {

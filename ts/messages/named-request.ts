@@ -1,7 +1,7 @@
-import { HearsayError } from '../common/errors.js'
-import { isRecord } from '../common/shapes.js'
-import { checkWait, type Wait } from '../common/wait.js'
-import type { AnyOptions } from './balancer.js'
+import { HearsayError } from '../common/errors.ts'
+import { isRecord } from '../common/shapes.ts'
+import { checkWait, type Wait } from '../common/wait.ts'
+import type { AnyOptions } from './balancer.ts'
 
 /** Validates the options of a request to a named member. Its type also allows those of a request by tags. */
 export function checkNamedRequest(options: AnyOptions): Wait {

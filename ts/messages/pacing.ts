@@ -1,5 +1,5 @@
 // Keeps responders that block the event loop from holding up finished answers, timers and sockets.
-import { nextTick, performance, queueMicrotask, setImmediate } from '../common/timers.js'
+import { nextTick, performance, queueMicrotask, setImmediate } from '../common/timers.ts'
 
 /** After this much uninterrupted work, the next handler waits for the next turn of the event loop. */
 export const TIME_SLICE_MS = 20

@@ -1,4 +1,4 @@
-import type { Sender } from './handlers.js'
+import type { Sender } from './handlers.ts'
 
 /** A registered symbol, because another bundled copy of hearsay may have started the cluster. */
 const PAYLOAD_BYTES = Symbol.for('hearsay.payloadBytes')

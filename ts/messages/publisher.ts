@@ -1,9 +1,9 @@
-import { DEFAULT_TIMEOUT_MS, type PendingCalls } from '../addon/pending.js'
-import { callAddon, HearsayError, throwIfAborted } from '../common/errors.js'
-import { after } from '../common/timers.js'
-import { checkWait, type WaitOptions } from '../common/wait.js'
-import type { NativeCluster } from '../native.js'
-import type { MessageTransport } from './transport.js'
+import { DEFAULT_TIMEOUT_MS, type PendingCalls } from '../addon/pending.ts'
+import { callAddon, HearsayError, throwIfAborted } from '../common/errors.ts'
+import { after } from '../common/timers.ts'
+import { checkWait, type WaitOptions } from '../common/wait.ts'
+import type { NativeCluster } from '../native.ts'
+import type { MessageTransport } from './transport.ts'
 
 /** The result of {@link Sent.reached}. */
 export interface Reached {

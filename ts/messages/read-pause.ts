@@ -1,4 +1,4 @@
-import { afterPendingReads, setImmediate } from '../common/timers.js'
+import { afterPendingReads, setImmediate } from '../common/timers.ts'
 
 /** Node.js reads a stream this many times in one turn. Waiting for more would never end under overload. */
 const READS_MAX = 32

@@ -1,13 +1,13 @@
 // Turns the replies to requests and queries into values or errors.
 
-import { Status } from '../addon/codes.js'
-import type { RawAnswer } from '../addon/reader.js'
-import { fromNative, HearsayError } from '../common/errors.js'
-import { withReason } from '../common/reasons.js'
-import { responderError } from './cause.js'
-import { decodeWithLazyLabel } from './handlers.js'
-import type { Reply } from './requests.js'
-import type { Topic } from './topic.js'
+import { Status } from '../addon/codes.ts'
+import type { RawAnswer } from '../addon/reader.ts'
+import { fromNative, HearsayError } from '../common/errors.ts'
+import { withReason } from '../common/reasons.ts'
+import { responderError } from './cause.ts'
+import { decodeWithLazyLabel } from './handlers.ts'
+import type { Reply } from './requests.ts'
+import type { Topic } from './topic.ts'
 
 /**
  * The status of a query's answer when the member left or died before it answered. The other statuses of such

@@ -1,13 +1,13 @@
-import { LocalStatus } from '../addon/codes.js'
-import type { MemberEvent } from '../addon/packed.js'
-import { offAbort, onAbort } from '../common/abort.js'
-import { beginWait, endWait } from '../common/alive.js'
-import { AbortError, attempt, callAddon, fromNative, HearsayError, stoppedError } from '../common/errors.js'
-import { performance } from '../common/timers.js'
-import type { NativeCluster } from '../native.js'
-import { Cancellation, type Cancellations } from './cancellation.js'
-import type { AnswerMessage, RequestMessage } from './dispatcher.js'
-import type { Incoming } from './envelope.js'
+import { LocalStatus } from '../addon/codes.ts'
+import type { MemberEvent } from '../addon/packed.ts'
+import { offAbort, onAbort } from '../common/abort.ts'
+import { beginWait, endWait } from '../common/alive.ts'
+import { AbortError, attempt, callAddon, fromNative, HearsayError, stoppedError } from '../common/errors.ts'
+import { performance } from '../common/timers.ts'
+import type { NativeCluster } from '../native.ts'
+import { Cancellation, type Cancellations } from './cancellation.ts'
+import type { AnswerMessage, RequestMessage } from './dispatcher.ts'
+import type { Incoming } from './envelope.ts'
 
 /** A responder's answer, still encoded. */
 export interface Reply {

@@ -1,4 +1,4 @@
-import { Semaphore } from '../common/semaphore.js'
+import { Semaphore } from '../common/semaphore.ts'
 
 /**
  * @internal Enforces the `concurrency` and `queueMax` of one responder.

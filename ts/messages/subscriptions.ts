@@ -1,12 +1,12 @@
-import { attempt, callAddon, fromNative, type HearsayError } from '../common/errors.js'
-import type { LimitReached } from '../common/reached-limits.js'
-import type { Operation, Tracing } from '../common/tracing.js'
-import type { NativeCluster } from '../native.js'
-import { StartupBuffer } from './early.js'
-import type { Incoming } from './envelope.js'
-import { type BoundHandler, bindHandler, decodeWithLazyLabel, type Handler } from './handlers.js'
-import type { Topic } from './topic.js'
-import { TopicMap } from './topic-map.js'
+import { attempt, callAddon, fromNative, type HearsayError } from '../common/errors.ts'
+import type { LimitReached } from '../common/reached-limits.ts'
+import type { Operation, Tracing } from '../common/tracing.ts'
+import type { NativeCluster } from '../native.ts'
+import { StartupBuffer } from './early.ts'
+import type { Incoming } from './envelope.ts'
+import { type BoundHandler, bindHandler, decodeWithLazyLabel, type Handler } from './handlers.ts'
+import type { Topic } from './topic.ts'
+import { TopicMap } from './topic-map.ts'
 
 /** What {@link Subscriptions} needs from its cluster. */
 export interface SubscriptionsHost {

@@ -1,4 +1,4 @@
-import type { Topic } from './topic.js'
+import type { Topic } from './topic.ts'
 
 /** The ways to send a message. */
 export type MessageKind = 'broadcast' | 'send' | 'request' | 'query'

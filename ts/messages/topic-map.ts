@@ -1,4 +1,4 @@
-import type { Topic } from './topic.js'
+import type { Topic } from './topic.ts'
 
 /** @internal Topics by their names on the wire. It counts them by namespace, so that no lookup scans them. */
 export class TopicMap<T extends Topic = Topic> extends Map<string, T> {

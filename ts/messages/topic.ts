@@ -1,7 +1,7 @@
-import { wrongArgument } from '../common/check.js'
-import { type Codec, encodePayload } from '../common/codec.js'
-import { HearsayError } from '../common/errors.js'
-import { isInternal } from '../common/tracing.js'
+import { wrongArgument } from '../common/check.ts'
+import { type Codec, encodePayload } from '../common/codec.ts'
+import { HearsayError } from '../common/errors.ts'
+import { isInternal } from '../common/tracing.ts'
 
 /**
  * The topic on which the command line and the live status page send requests to members. Its payloads are

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { Server, Socket } from 'node:net'
-import { perProcess } from '../common/per-process.js'
-import { nextTurn } from '../common/timers.js'
+import { perProcess } from '../common/per-process.ts'
+import { nextTurn } from '../common/timers.ts'
 
 /** The properties that Node.js adds to a server's sockets. An upgraded connection has no `parser`. */
 interface ServerSocket extends Socket {

@@ -2,8 +2,8 @@
 // A request that crosses the GOAWAY frame is refused with `REFUSED_STREAM`. It has not run, so a retry is safe.
 import type { Http2Session, Http2Stream } from 'node:http2'
 import type { Server, Socket } from 'node:net'
-import { perProcess } from '../common/per-process.js'
-import { socketsOf } from './connections.js'
+import { perProcess } from '../common/per-process.ts'
+import { socketsOf } from './connections.ts'
 
 const isSession = (value: unknown): value is Http2Session =>
   typeof value === 'object' && value?.constructor?.name === 'ServerHttp2Session'

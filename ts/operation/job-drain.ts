@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
-import { attempt, stoppedError } from '../common/errors.js'
-import { after, performance, type Timer } from '../common/timers.js'
-import type { ClusterInternals } from '../internals.js'
+import { attempt, stoppedError } from '../common/errors.ts'
+import { after, performance, type Timer } from '../common/timers.ts'
+import type { ClusterInternals } from '../internals.ts'
 
 /** Docker and Podman kill a process 10 s after SIGTERM by default, and the member needs time to leave. */
 const DOCKER_JOBS_DEADLINE_MS = 8_000

@@ -2,9 +2,9 @@
 // session with TLS, or to a TLS connection that the server did not accept itself.
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import type { Server, Socket } from 'node:net'
-import { perProcess } from '../common/per-process.js'
-import { recordHandedSocket } from './connections.js'
-import { http2SessionsOf } from './http2-sessions.js'
+import { perProcess } from '../common/per-process.ts'
+import { recordHandedSocket } from './connections.ts'
+import { http2SessionsOf } from './http2-sessions.ts'
 
 function onConnection(message: unknown): void {
   const { socket } = message as { socket: Socket }

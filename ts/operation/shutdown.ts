@@ -1,17 +1,17 @@
 import { EventEmitter } from 'node:events'
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http'
 import { Server as NetServer } from 'node:net'
-import { nativeOf } from '../addon/natives.js'
-import { handOverDataEarly } from '../common/attached.js'
-import { type Check, integer, object, wrong } from '../common/check.js'
-import { attempt, codeOf } from '../common/errors.js'
-import { DRAINING_TAG } from '../common/member.js'
-import { after, clearInterval, performance, setInterval, sleep } from '../common/timers.js'
-import type { Health } from '../health/health.js'
-import { internalsOf } from '../internals.js'
-import { isLoopback } from '../options/check.js'
-import { packageScriptName } from '../options/environment.js'
-import { isManagedWorker } from '../options/workers.js'
+import { nativeOf } from '../addon/natives.ts'
+import { handOverDataEarly } from '../common/attached.ts'
+import { type Check, integer, object, wrong } from '../common/check.ts'
+import { attempt, codeOf } from '../common/errors.ts'
+import { DRAINING_TAG } from '../common/member.ts'
+import { after, clearInterval, performance, setInterval, sleep } from '../common/timers.ts'
+import type { Health } from '../health/health.ts'
+import { internalsOf } from '../internals.ts'
+import { isLoopback } from '../options/check.ts'
+import { packageScriptName } from '../options/environment.ts'
+import { isManagedWorker } from '../options/workers.ts'
 import {
   destroyConnections,
   hasNoHttpConnections,
@@ -19,15 +19,15 @@ import {
   isServingRequest,
   socketsOf,
   spareUnsentResponses,
-} from './connections.js'
-import { http2SessionsOf } from './http2-sessions.js'
+} from './connections.ts'
+import { http2SessionsOf } from './http2-sessions.ts'
 import {
   dockerJobTimeoutMs,
   finishLeadersAndHolders,
   stepDownBesideJobs,
   stepDownHalfway,
-} from './job-drain.js'
-import type { OperatedCluster } from './operated.js'
+} from './job-drain.ts'
+import type { OperatedCluster } from './operated.ts'
 
 /**
  * A server that `cluster.shutdown` can close: anything whose `close` takes a callback or returns a promise.

@@ -1,4 +1,4 @@
-import { internalsOf } from '../internals.js'
+import { internalsOf } from '../internals.ts'
 
 /** Default of `limits.valueBytesMax`. */
 export const DEFAULT_VALUE_BYTES_MAX: number = 1 << 20

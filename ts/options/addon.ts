@@ -1,10 +1,10 @@
 // Converts the checked options for the addon, and the addon's rejection of them to an error.
-import type { PlainEvent } from '../addon/events.js'
-import { fromNative, type HearsayError } from '../common/errors.js'
-import { withReason } from '../common/reasons.js'
-import type { StartOptions } from '../native.js'
-import type { CheckedOptions } from './check.js'
-import { engineGossip } from './gossip.js'
+import type { PlainEvent } from '../addon/events.ts'
+import { fromNative, type HearsayError } from '../common/errors.ts'
+import { withReason } from '../common/reasons.ts'
+import type { StartOptions } from '../native.ts'
+import type { CheckedOptions } from './check.ts'
+import { engineGossip } from './gossip.ts'
 
 /** Formats an option's value for `Config::set` in Rust. */
 const textOf = (value: unknown): string =>

@@ -15,13 +15,13 @@ import {
   show,
   wholeSeconds,
   wrong,
-} from '../common/check.js'
-import { type Codec, codec } from '../common/codec.js'
-import { LEVELS, type Logger } from '../common/log.js'
-import { tags } from '../common/member.js'
-import { signal } from '../common/wait.js'
-import { consistentGossip } from './gossip.js'
-import type { ClusterOptions, PhiModel } from './options.js'
+} from '../common/check.ts'
+import { type Codec, codec } from '../common/codec.ts'
+import { LEVELS, type Logger } from '../common/log.ts'
+import { tags } from '../common/member.ts'
+import { signal } from '../common/wait.ts'
+import { consistentGossip } from './gossip.ts'
+import type { ClusterOptions, PhiModel } from './options.ts'
 
 /** Hints for option names that users guess or know from other libraries. Each completes "did you mean". */
 const SUGGESTIONS: Readonly<Record<string, string>> = {

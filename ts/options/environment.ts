@@ -1,7 +1,7 @@
-import { distance } from '../common/check.js'
-import { HearsayError, messageOf } from '../common/errors.js'
-import { reasonOf } from '../common/reasons.js'
-import type { ClusterOptions } from './options.js'
+import { distance } from '../common/check.ts'
+import { HearsayError, messageOf } from '../common/errors.ts'
+import { reasonOf } from '../common/reasons.ts'
+import type { ClusterOptions } from './options.ts'
 
 /**
  * Reads an environment variable and trims it, because secrets and `.env` files often add a newline. Undefined

@@ -1,5 +1,5 @@
-import { type Check, wrong } from '../common/check.js'
-import type { ClusterOptions } from './options.js'
+import { type Check, wrong } from '../common/check.ts'
+import type { ClusterOptions } from './options.ts'
 
 // The gossip style, and the options that depend on it.
 

@@ -1,5 +1,5 @@
-import type { Log } from '../common/log.js'
-import type { CheckedOptions } from './check.js'
+import type { Log } from '../common/log.ts'
+import type { CheckedOptions } from './check.ts'
 
 /**
  * Warns of a label that is probably a mistake. Correcting or rejecting it would split a running cluster, whose

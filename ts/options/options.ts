@@ -1,5 +1,5 @@
-import type { Codec } from '../common/codec.js'
-import type { Logger } from '../common/log.js'
+import type { Codec } from '../common/codec.ts'
+import type { Logger } from '../common/log.ts'
 
 /**
  * The assumed distribution of heartbeat intervals: normal as in the phi accrual paper, exponential as in

@@ -1,10 +1,10 @@
 // Rejects options that are valid one by one, but would let strangers in or give wrong results.
 
-import { HearsayError } from '../common/errors.js'
-import { withReason } from '../common/reasons.js'
-import { type CheckedOptions, checkClusterOptions, isLoopback, isNoKeys } from './check.js'
-import type { ClusterOptions } from './options.js'
-import { hasSiblingWorkers } from './workers.js'
+import { HearsayError } from '../common/errors.ts'
+import { withReason } from '../common/reasons.ts'
+import { type CheckedOptions, checkClusterOptions, isLoopback, isNoKeys } from './check.ts'
+import type { ClusterOptions } from './options.ts'
+import { hasSiblingWorkers } from './workers.ts'
 
 const unsafe = (path: string, cause: string, remedy: string): HearsayError =>
   withReason(new HearsayError('ERR_HEARSAY_OPTION', `${path} ${cause}. ${remedy}`), {

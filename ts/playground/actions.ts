@@ -1,5 +1,5 @@
-import { boolean, type Check, integer, object, oneOf, wrong } from '../common/check.js'
-import { type Action, KEY_LENGTH_MAX, PHI_MODELS, RANGES, STYLES, VALUE_LENGTH_MAX } from './model.js'
+import { boolean, type Check, integer, object, oneOf, wrong } from '../common/check.ts'
+import { type Action, KEY_LENGTH_MAX, PHI_MODELS, RANGES, STYLES, VALUE_LENGTH_MAX } from './model.ts'
 
 const textOf =
   (min: number, max: number): Check<string> =>

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { bytesOf, type Spread, STYLES, type Style, type StyleResult } from './model.js'
+import { bytesOf, type Spread, STYLES, type Style, type StyleResult } from './model.ts'
 
 /** The writes that are kept for each style. */
 const WRITES_MAX = 5

@@ -1,5 +1,5 @@
-import type { Fleet, Node } from './fleet.js'
-import type { Detection, Link, Liveness, Mark } from './model.js'
+import type { Fleet, Node } from './fleet.ts'
+import type { Detection, Link, Liveness, Mark } from './model.ts'
 
 /** Enough samples for the slowest detector of the settings to reach its threshold. */
 const SAMPLES_MAX = 1_200

@@ -1,12 +1,12 @@
-import { BoundedMap } from '../common/bounded.js'
-import { attempt } from '../common/errors.js'
-import type { Member } from '../common/member.js'
-import { monotonicEpochMs } from '../common/timers.js'
-import type { StyleComparison } from './comparison.js'
-import { DetectionTracker } from './detection.js'
-import { Fleet, type Node, rejection } from './fleet.js'
-import { HeartbeatTracker } from './heartbeats.js'
-import { Meter } from './meter.js'
+import { BoundedMap } from '../common/bounded.ts'
+import { attempt } from '../common/errors.ts'
+import type { Member } from '../common/member.ts'
+import { monotonicEpochMs } from '../common/timers.ts'
+import type { StyleComparison } from './comparison.ts'
+import { DetectionTracker } from './detection.ts'
+import { Fleet, type Node, rejection } from './fleet.ts'
+import { HeartbeatTracker } from './heartbeats.ts'
+import { Meter } from './meter.ts'
 import {
   assignment,
   KEYS_MAX,
@@ -16,12 +16,12 @@ import {
   type MemberView,
   SAMPLE,
   type Settings,
-} from './model.js'
-import { ReplicaTracker } from './replicas.js'
-import { optionsOf } from './settings.js'
-import { SpreadTracker } from './spread.js'
-import { WalkTracker } from './walks.js'
-import { Wiretap } from './wiretap.js'
+} from './model.ts'
+import { ReplicaTracker } from './replicas.ts'
+import { optionsOf } from './settings.ts'
+import { SpreadTracker } from './spread.ts'
+import { WalkTracker } from './walks.ts'
+import { Wiretap } from './wiretap.ts'
 
 const LOG_LINES_MAX = 60
 /** Maximum status changes that are remembered, so that each is logged for its first observer only. */

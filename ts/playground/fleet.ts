@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto'
-import { isRunning, nativeOf } from '../addon/natives.js'
-import type { Cluster } from '../cluster.js'
-import { attempt, HearsayError } from '../common/errors.js'
-import type { ClusterOptions } from '../options/options.js'
-import { createTestCluster, faults, type TestCluster } from '../testing.js'
-import { type Condition, MEMBERS_MAX, type Network } from './model.js'
+import { isRunning, nativeOf } from '../addon/natives.ts'
+import type { Cluster } from '../cluster.ts'
+import { attempt, HearsayError } from '../common/errors.ts'
+import type { ClusterOptions } from '../options/options.ts'
+import { createTestCluster, faults, type TestCluster } from '../testing.ts'
+import { type Condition, MEMBERS_MAX, type Network } from './model.ts'
 
 /** A member's place in the playground, which outlives its restarts. */
 export interface Node {

@@ -1,6 +1,6 @@
-import type { Fleet, Node } from './fleet.js'
-import type { Heartbeats, Rise } from './model.js'
-import type { PacketEvent } from './wiretap.js'
+import type { Fleet, Node } from './fleet.ts'
+import type { Heartbeats, Rise } from './model.ts'
+import type { PacketEvent } from './wiretap.ts'
 
 /** Maximum intervals that are kept for each member. */
 const INTERVALS_MAX = 600

@@ -1,6 +1,6 @@
-import type { Cluster } from '../cluster.js'
-import type { Fleet } from './fleet.js'
-import type { Traffic } from './model.js'
+import type { Cluster } from '../cluster.ts'
+import type { Fleet } from './fleet.ts'
+import type { Traffic } from './model.ts'
 
 const HISTORY_SECONDS = 120
 /** The history omits the start of all members, which would dwarf the rest of its chart. */

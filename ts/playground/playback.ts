@@ -1,5 +1,5 @@
 // Divides a recording into the steps that the page plays. The stories use them to wait for the page.
-import { hasRounds, type Spread, type Walk } from './model.js'
+import { hasRounds, type Spread, type Walk } from './model.ts'
 
 /** How long the page shows a step in slow motion. */
 const STEP_PLAY_MS = 1_600

@@ -1,4 +1,4 @@
-import { HearsayError } from '../common/errors.js'
+import { HearsayError } from '../common/errors.ts'
 
 /** Maximum actions that wait for earlier ones. Further actions are rejected. */
 const WAITING_MAX = 16

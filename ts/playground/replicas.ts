@@ -1,8 +1,8 @@
-import type { Cluster } from '../cluster.js'
-import type { ClusterRing } from '../coordination/ring/index.js'
-import type { Fleet, Node } from './fleet.js'
-import { type KeyRow, type Repair, SAMPLE, type Side, type View } from './model.js'
-import type { PacketEvent } from './wiretap.js'
+import type { Cluster } from '../cluster.ts'
+import type { ClusterRing } from '../coordination/ring/index.ts'
+import type { Fleet, Node } from './fleet.ts'
+import { type KeyRow, type Repair, SAMPLE, type Side, type View } from './model.ts'
+import type { PacketEvent } from './wiretap.ts'
 
 /** The latest write or delete of each key that the user has written. */
 export type Writes = ReadonlyMap<string, { writer: string; value: string | null }>

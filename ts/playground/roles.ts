@@ -1,5 +1,5 @@
-import type { Role, Settings, Way } from './model.js'
-import type { Packet } from './wiretap.js'
+import type { Role, Settings, Way } from './model.ts'
+import type { Packet } from './wiretap.ts'
 
 const pair = (holder: string, peer: string): string => `${holder} ${peer}`
 

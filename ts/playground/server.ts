@@ -1,14 +1,14 @@
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { HearsayError, messageOf } from '../common/errors.js'
-import { clearInterval, setInterval } from '../common/timers.js'
-import { isLoopbackHost } from '../operation/http/access.js'
-import { findProxyHeader, isCrossOrigin, isFormPost } from '../operation/http/origin.js'
-import { pageHeaders } from '../operation/http/page-headers.js'
-import { EventStream, HttpError, readJson, sendError, sendJson, sendText } from '../operation/http/reply.js'
-import { checkAction } from './actions.js'
-import { Playground, SAMPLE_INTERVAL_MS } from './playground.js'
+import { HearsayError, messageOf } from '../common/errors.ts'
+import { clearInterval, setInterval } from '../common/timers.ts'
+import { isLoopbackHost } from '../operation/http/access.ts'
+import { findProxyHeader, isCrossOrigin, isFormPost } from '../operation/http/origin.ts'
+import { pageHeaders } from '../operation/http/page-headers.ts'
+import { EventStream, HttpError, readJson, sendError, sendJson, sendText } from '../operation/http/reply.ts'
+import { checkAction } from './actions.ts'
+import { Playground, SAMPLE_INTERVAL_MS } from './playground.ts'
 
 /** Maximum open pages. */
 const CLIENTS_MAX = 16

@@ -1,6 +1,6 @@
-import type { TapMessage, TapNode, TapRange } from '../native.js'
-import { FANOUT, type TreeNode, type Walk, type WalkPacket } from './model.js'
-import type { Packet } from './wiretap.js'
+import type { TapMessage, TapNode, TapRange } from '../native.ts'
+import { FANOUT, type TreeNode, type Walk, type WalkPacket } from './model.ts'
+import type { Packet } from './wiretap.ts'
 
 /** Maximum packets in the recording of one session. Further ones are only counted. */
 const PACKETS_MAX = 400

@@ -1,5 +1,5 @@
-import type { ClusterOptions } from '../options/options.js'
-import { canChooseFlush, PRESETS, type Settings } from './model.js'
+import type { ClusterOptions } from '../options/options.ts'
+import { canChooseFlush, PRESETS, type Settings } from './model.ts'
 
 /** In push-pull, a member stops spreading a rumor after this many contacts with peers that already had it. */
 const NEEDLESS_CONTACTS_MAX = 2

@@ -1,12 +1,12 @@
-import { nativeOf } from '../addon/natives.js'
-import type { Cluster } from '../cluster.js'
-import { attempt } from '../common/errors.js'
-import type { TapRumor } from '../native.js'
-import type { Node } from './fleet.js'
-import { type Flight, hasRounds, isWay, type Receipt, type Settings, type Spread, type Way } from './model.js'
-import { spreadSteps } from './playback.js'
-import { RoleClassifier } from './roles.js'
-import type { Packet, PacketEvent } from './wiretap.js'
+import { nativeOf } from '../addon/natives.ts'
+import type { Cluster } from '../cluster.ts'
+import { attempt } from '../common/errors.ts'
+import type { TapRumor } from '../native.ts'
+import type { Node } from './fleet.ts'
+import { type Flight, hasRounds, isWay, type Receipt, type Settings, type Spread, type Way } from './model.ts'
+import { spreadSteps } from './playback.ts'
+import { RoleClassifier } from './roles.ts'
+import type { Packet, PacketEvent } from './wiretap.ts'
 
 /** Maximum packets in the recording of one write. Further ones are only counted. */
 const FLIGHTS_MAX = 2_000

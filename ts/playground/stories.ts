@@ -1,5 +1,5 @@
-import { performance } from '../common/timers.js'
-import type { Experiment } from './experiment.js'
+import { performance } from '../common/timers.ts'
+import type { Experiment } from './experiment.ts'
 import {
   type ClusterAction,
   COMPARED_STYLES,
@@ -7,8 +7,8 @@ import {
   PRESETS,
   type Settings,
   type StoryInfo,
-} from './model.js'
-import { playMsOf, spreadSteps, walkSteps } from './playback.js'
+} from './model.ts'
+import { playMsOf, spreadSteps, walkSteps } from './playback.ts'
 
 /** How a story controls the playground. Each promise rejects once the user has taken over. */
 export interface Director {

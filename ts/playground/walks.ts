@@ -1,6 +1,6 @@
-import type { Walk } from './model.js'
-import { Session } from './session.js'
-import type { Packet, PacketEvent } from './wiretap.js'
+import type { Walk } from './model.ts'
+import { Session } from './session.ts'
+import type { Packet, PacketEvent } from './wiretap.ts'
 
 /** Maximum sessions that are followed. The oldest is forgotten first. */
 const SESSIONS_MAX = 64

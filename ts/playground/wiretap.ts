@@ -1,9 +1,9 @@
-import { isRunning, nativeOf } from '../addon/natives.js'
-import type { Cluster } from '../cluster.js'
-import { attempt } from '../common/errors.js'
-import { monotonicEpochMs } from '../common/timers.js'
-import type { TapMessage, TapPacket } from '../native.js'
-import type { Fleet, Node } from './fleet.js'
+import { isRunning, nativeOf } from '../addon/natives.ts'
+import type { Cluster } from '../cluster.ts'
+import { attempt } from '../common/errors.ts'
+import { monotonicEpochMs } from '../common/timers.ts'
+import type { TapMessage, TapPacket } from '../native.ts'
+import type { Fleet, Node } from './fleet.ts'
 
 /** A real datagram or frame between two members. Times are those of `monotonicEpochMs`. */
 export interface Packet {

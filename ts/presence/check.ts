@@ -1,6 +1,6 @@
-import { fitsUtf8, show } from '../common/check.js'
-import { encodeJson } from '../common/codec.js'
-import { HearsayError } from '../common/errors.js'
+import { fitsUtf8, show } from '../common/check.ts'
+import { encodeJson } from '../common/codec.ts'
+import { HearsayError } from '../common/errors.ts'
 
 /** Maximum size of a room name or a person's id, in bytes. */
 const NAME_BYTES_MAX = 256

@@ -4,17 +4,17 @@
  * @packageDocumentation
  */
 
-import { checkedCluster } from '../any-cluster.js'
-import { integer, object, wrong } from '../common/check.js'
-import { Clock } from '../common/clock.js'
-import { ZERO_COPY_CODEC } from '../common/codec.js'
-import { HearsayError } from '../common/errors.js'
-import { perProcess } from '../common/per-process.js'
-import { internalsOf } from '../internals.js'
-import { ClusterPresence } from './presence.js'
-import type { Presence, PresenceCluster, PresenceOptions } from './types.js'
+import { checkedCluster } from '../any-cluster.ts'
+import { integer, object, wrong } from '../common/check.ts'
+import { Clock } from '../common/clock.ts'
+import { ZERO_COPY_CODEC } from '../common/codec.ts'
+import { HearsayError } from '../common/errors.ts'
+import { perProcess } from '../common/per-process.ts'
+import { internalsOf } from '../internals.ts'
+import { ClusterPresence } from './presence.ts'
+import type { Presence, PresenceCluster, PresenceOptions } from './types.ts'
 
-export type { Changes, Person, Presence, PresenceCluster, PresenceOptions, Tab } from './types.js'
+export type { Changes, Person, Presence, PresenceCluster, PresenceOptions, Tab } from './types.ts'
 
 /** With a lower `limits.valueBytesMax`, the entries of a busy server would not reach the others. */
 const VALUE_BYTES_MIN = 65_536

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import type { Changes, Person } from './types.js'
+import type { Changes, Person } from './types.ts'
 
 /**
  * A person's connections to a room on one server. The person's entries for all servers form a linked list.

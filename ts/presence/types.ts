@@ -1,5 +1,5 @@
-import type { AnyCluster } from '../any-cluster.js'
-import type { Cluster } from '../cluster.js'
+import type { AnyCluster } from '../any-cluster.ts'
+import type { Cluster } from '../cluster.ts'
 
 /** A `Cluster` with any schema, reduced to the methods that presence uses. */
 export type PresenceCluster = AnyCluster & Pick<Cluster, 'ready'>

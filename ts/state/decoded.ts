@@ -1,6 +1,6 @@
-import type { RawChange } from '../addon/reader.js'
-import { attempt } from '../common/errors.js'
-import { isObject } from '../common/shapes.js'
+import type { RawChange } from '../addon/reader.ts'
+import { attempt } from '../common/errors.ts'
+import { isObject } from '../common/shapes.ts'
 
 /**
  * The decoded forms of a change that several watchers receive. All watchers of a key belong to one namespace,

@@ -1,12 +1,12 @@
-import { readMember } from '../addon/packed.js'
-import { type Acknowledged, DEFAULT_TIMEOUT_MS, type PendingCalls } from '../addon/pending.js'
-import { attempt, callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
-import { checkWait, type WaitOptions } from '../common/wait.js'
-import type { NativeCluster } from '../native.js'
-import { SeedRefusal, type SeedRefusalHost } from './seed-refusal.js'
-import { type Awaited, outcomeOf, type SlowCalls } from './slow-calls.js'
-import { type Spread, spreadLockLostError, spreadTimeoutError } from './spread.js'
-import { StrandedWrites, type StrandedWritesHost } from './stranded-writes.js'
+import { readMember } from '../addon/packed.ts'
+import { type Acknowledged, DEFAULT_TIMEOUT_MS, type PendingCalls } from '../addon/pending.ts'
+import { attempt, callAddon, stoppedError, throwIfAborted } from '../common/errors.ts'
+import { checkWait, type WaitOptions } from '../common/wait.ts'
+import type { NativeCluster } from '../native.ts'
+import { SeedRefusal, type SeedRefusalHost } from './seed-refusal.ts'
+import { type Awaited, outcomeOf, type SlowCalls } from './slow-calls.ts'
+import { type Spread, spreadLockLostError, spreadTimeoutError } from './spread.ts'
+import { StrandedWrites, type StrandedWritesHost } from './stranded-writes.ts'
 
 /** Makes the addon wait for all live peers, including those that join meanwhile. */
 const ALL_PEERS = 2 ** 32 - 1

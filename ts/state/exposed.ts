@@ -1,6 +1,6 @@
 // The namespaces and counters that have opted in to the HTTP API and the command line.
-import { perProcess } from '../common/per-process.js'
-import type { State } from './state.js'
+import { perProcess } from '../common/per-process.ts'
+import type { State } from './state.ts'
 
 /** @internal The namespaces and counters that one member exposes, by name. */
 export interface Exposed {

@@ -1,4 +1,4 @@
-import { HearsayError } from '../common/errors.js'
+import { HearsayError } from '../common/errors.ts'
 
 /** A lock that fences a write: the object that `lock` or `lead` passed to your code. */
 export interface Fence {

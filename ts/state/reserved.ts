@@ -1,5 +1,5 @@
-import { perProcess } from '../common/per-process.js'
-import type { State } from './state.js'
+import { perProcess } from '../common/per-process.ts'
+import type { State } from './state.ts'
 
 /** Returns the state of one of hearsay's own namespaces. The name lacks the prefix `hearsay/`. */
 export type ReservedReader = (name: string) => State

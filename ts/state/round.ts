@@ -1,9 +1,9 @@
-import { attempt, callAddon, codeOf, HearsayError, type HearsayErrorCode } from '../common/errors.js'
-import { stateKeyLockName } from '../common/lock-names.js'
-import { sleep } from '../common/timers.js'
-import type { NativeCluster, RoundStatus } from '../native.js'
-import type { CheckedFence } from './fence.js'
-import type { Awaited } from './slow-calls.js'
+import { attempt, callAddon, codeOf, HearsayError, type HearsayErrorCode } from '../common/errors.ts'
+import { stateKeyLockName } from '../common/lock-names.ts'
+import { sleep } from '../common/timers.ts'
+import type { NativeCluster, RoundStatus } from '../native.ts'
+import type { CheckedFence } from './fence.ts'
+import type { Awaited } from './slow-calls.ts'
 
 /** Maximum members that an error message lists by name. */
 const LISTED_MEMBERS_MAX = 10

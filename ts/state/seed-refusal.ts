@@ -1,7 +1,7 @@
-import { HearsayError, throwIfAborted } from '../common/errors.js'
-import { reasonOf } from '../common/reasons.js'
-import { performance, sleep } from '../common/timers.js'
-import type { Problem, ProblemCode } from '../health/health.js'
+import { HearsayError, throwIfAborted } from '../common/errors.ts'
+import { reasonOf } from '../common/reasons.ts'
+import { performance, sleep } from '../common/timers.ts'
+import type { Problem, ProblemCode } from '../health/health.ts'
 
 /** The longest that a member's writes wait, in total, to learn why its seeds are silent. It usually takes 2 s. */
 const DIAGNOSIS_MAX_MS = 10_000

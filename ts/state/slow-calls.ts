@@ -1,8 +1,8 @@
-import { AbortError, HearsayError } from '../common/errors.js'
-import type { Telemetry } from '../common/telemetry.js'
-import { clearInterval, epochMs, performance, setInterval } from '../common/timers.js'
-import { isInternal } from '../common/tracing.js'
-import { SPACES } from './watchers.js'
+import { AbortError, HearsayError } from '../common/errors.ts'
+import type { Telemetry } from '../common/telemetry.ts'
+import { clearInterval, epochMs, performance, setInterval } from '../common/timers.ts'
+import { isInternal } from '../common/tracing.ts'
+import { SPACES } from './watchers.ts'
 
 /** A call that takes at least this long is listed. */
 export const SLOW_CALL_MS = 100

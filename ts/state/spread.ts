@@ -1,9 +1,9 @@
-import type { Acknowledged } from '../addon/pending.js'
-import { object, only } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
-import { memberCount, signal, timeoutMs, type Wait, type WaitOptions } from '../common/wait.js'
-import type { Problem } from '../health/health.js'
-import type { CheckedFence } from './fence.js'
+import type { Acknowledged } from '../addon/pending.ts'
+import { object, only } from '../common/check.ts'
+import { HearsayError } from '../common/errors.ts'
+import { memberCount, signal, timeoutMs, type Wait, type WaitOptions } from '../common/wait.ts'
+import type { Problem } from '../health/health.ts'
+import type { CheckedFence } from './fence.ts'
 
 /** Options of `state.spread`. */
 export interface SpreadOptions extends WaitOptions {

@@ -1,7 +1,7 @@
 import { types } from 'node:util'
-import { readEntries, readKeys } from '../addon/packed.js'
-import type { RawChange } from '../addon/reader.js'
-import { isBacklogged, writtenVersion } from '../addon/written.js'
+import { readEntries, readKeys } from '../addon/packed.ts'
+import type { RawChange } from '../addon/reader.ts'
+import { isBacklogged, writtenVersion } from '../addon/written.ts'
 import {
   argument,
   boolean,
@@ -14,8 +14,8 @@ import {
   rejectOptions,
   string,
   wrongArgument,
-} from '../common/check.js'
-import { type Codec, decode, encode, isJsonCodec } from '../common/codec.js'
+} from '../common/check.ts'
+import { type Codec, decode, encode, isJsonCodec } from '../common/codec.ts'
 import {
   AbortError,
   callAddon,
@@ -24,19 +24,19 @@ import {
   HearsayError,
   messageOf,
   throwIfAborted,
-} from '../common/errors.js'
-import { perProcess } from '../common/per-process.js'
-import type { KeyOf, KeyUnder, NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
-import { Stream } from '../common/stream.js'
-import type { Telemetry } from '../common/telemetry.js'
-import { TTL_MAX_MS } from '../common/ttl.js'
-import { type LoopOptions, signal, timeoutMs, type WaitOptions } from '../common/wait.js'
-import type { Lagged } from '../members/events.js'
-import type { NativeCluster } from '../native.js'
-import { ownValue, sharedValue } from './decoded.js'
-import type { Durability } from './durability.js'
-import { type CheckedFence, type Fence, type FenceOptions, throwFenceLost } from './fence.js'
-import { checkSpread, type Spread, type SpreadOptions, unknownKeyError } from './spread.js'
+} from '../common/errors.ts'
+import { perProcess } from '../common/per-process.ts'
+import type { KeyOf, KeyUnder, NoSchema, SchemaShape, ValueOf } from '../common/schema.ts'
+import { Stream } from '../common/stream.ts'
+import type { Telemetry } from '../common/telemetry.ts'
+import { TTL_MAX_MS } from '../common/ttl.ts'
+import { type LoopOptions, signal, timeoutMs, type WaitOptions } from '../common/wait.ts'
+import type { Lagged } from '../members/events.ts'
+import type { NativeCluster } from '../native.ts'
+import { ownValue, sharedValue } from './decoded.ts'
+import type { Durability } from './durability.ts'
+import { type CheckedFence, type Fence, type FenceOptions, throwFenceLost } from './fence.ts'
+import { checkSpread, type Spread, type SpreadOptions, unknownKeyError } from './spread.ts'
 import {
   type CurrentValue,
   type NextValue,
@@ -44,8 +44,8 @@ import {
   type UpdatedValue,
   type UpdateOptions,
   type Updates,
-} from './update.js'
-import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
+} from './update.ts'
+import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.ts'
 
 /** The result of `state.set`. */
 export interface Written {

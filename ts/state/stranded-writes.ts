@@ -1,7 +1,7 @@
 // A script with wrong seeds and the first instance of a service look alike: neither reaches a seed, and both confirm
 // their writes. Those writes are lost if the member leaves before it has found a seed.
-import { HearsayError } from '../common/errors.js'
-import type { Problem } from '../health/health.js'
+import { HearsayError } from '../common/errors.ts'
+import type { Problem } from '../health/health.ts'
 
 /**
  * The addon sets `waits` if this member is alone and is not one of its own seeds. It knows nothing of a seed function,

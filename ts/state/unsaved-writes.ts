@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs'
-import { HearsayError } from '../common/errors.js'
-import type { ClusterInternals } from '../internals.js'
+import { HearsayError } from '../common/errors.ts'
+import type { ClusterInternals } from '../internals.ts'
 
 /** @internal A program that has removed its storage directory, as tests do, does not want the unsaved writes. */
 export const wantsWritesSaved = ({ storagePath }: ClusterInternals): boolean =>

@@ -1,6 +1,6 @@
-import type { RawChange } from '../addon/reader.js'
-import type { Stream } from '../common/stream.js'
-import { decodeOnce } from './decoded.js'
+import type { RawChange } from '../addon/reader.ts'
+import type { Stream } from '../common/stream.ts'
+import { decodeOnce } from './decoded.ts'
 
 /**
  * Prefix of all keys in namespaces. Application keys may start with U+10FFFF, but not with this whole prefix.

@@ -1,8 +1,8 @@
 import { types } from 'node:util'
-import { checkKey, wrongArgument } from '../common/check.js'
-import { callAddon } from '../common/errors.js'
-import { nextTurn, performance } from '../common/timers.js'
-import { binding, type NativeMerkle, type NativeMerkleComparison } from '../native.js'
+import { checkKey, wrongArgument } from '../common/check.ts'
+import { callAddon } from '../common/errors.ts'
+import { nextTurn, performance } from '../common/timers.ts'
+import { binding, type NativeMerkle, type NativeMerkleComparison } from '../native.ts'
 
 /** The work that `diffRemote` does in one turn of the event loop, in hashed entries. */
 const STEP_WORK = 16_384

@@ -1,8 +1,8 @@
-import { above, atLeast, integer, object, wrongArgument } from '../common/check.js'
-import { callAddon, HearsayError } from '../common/errors.js'
-import { binding, type NativePhi, type PhiSettings } from '../native.js'
-import { model } from '../options/check.js'
-import type { PhiModel } from '../options/options.js'
+import { above, atLeast, integer, object, wrongArgument } from '../common/check.ts'
+import { callAddon, HearsayError } from '../common/errors.ts'
+import { binding, type NativePhi, type PhiSettings } from '../native.ts'
+import { model } from '../options/check.ts'
+import type { PhiModel } from '../options/options.ts'
 
 const phiOptions = object({
   model,

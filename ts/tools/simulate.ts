@@ -1,8 +1,8 @@
-import { callAddon, HearsayError, throwIfAborted } from '../common/errors.js'
-import { untilAborted } from '../common/promises.js'
-import { binding } from '../native.js'
-import type { ClusterOptions } from '../options/options.js'
-import { checkSimulation } from './simulation.js'
+import { callAddon, HearsayError, throwIfAborted } from '../common/errors.ts'
+import { untilAborted } from '../common/promises.ts'
+import { binding } from '../native.ts'
+import type { ClusterOptions } from '../options/options.ts'
+import { checkSimulation } from './simulation.ts'
 
 /** The scenarios that {@link simulate} can run, each with its options. */
 export interface SimulationScenarios {

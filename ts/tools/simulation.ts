@@ -1,9 +1,9 @@
-import { type Check, integer, number, object, oneOf, wrong } from '../common/check.js'
-import { signal } from '../common/wait.js'
-import type { SimulationSettings, StartOptions } from '../native.js'
-import { nativeOptions } from '../options/addon.js'
-import { checkClusterOptions } from '../options/check.js'
-import type { ClusterOptions } from '../options/options.js'
+import { type Check, integer, number, object, oneOf, wrong } from '../common/check.ts'
+import { signal } from '../common/wait.ts'
+import type { SimulationSettings, StartOptions } from '../native.ts'
+import { nativeOptions } from '../options/addon.ts'
+import { checkClusterOptions } from '../options/check.ts'
+import type { ClusterOptions } from '../options/options.ts'
 
 // Validation of the options of `simulate`.
 

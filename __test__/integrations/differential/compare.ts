@@ -2,7 +2,7 @@
 // members, and compares what the application observes. `HEARSAY_SIM_SEEDS` selects other seeds.
 import { inspect, isDeepStrictEqual } from 'node:util'
 import type { ExecutionContext } from 'ava'
-import { seeded, seeds } from '../../support/seeded.js'
+import { seeded, seeds } from '../../support/seeded.ts'
 
 const TICKS = 24
 export const SERVERS = [0, 1, 2]

@@ -5,12 +5,12 @@ import test from 'ava'
 import { PubSub } from 'graphql-subscriptions'
 import { createPubSub } from 'graphql-yoga'
 import mqemitter from 'mqemitter'
-import { HearsayPubSub } from '../../../ts/integrations/graphql-subscriptions.js'
-import { HearsayEmitter } from '../../../ts/integrations/mqemitter.js'
-import { eventTarget } from '../../../ts/integrations/pubsub.js'
-import type { TestCluster } from '../../../ts/testing.js'
-import { createSteadyCluster } from '../../support/steady.js'
-import { type Application, type Call, compare, type Pick, SERVERS, several, type Untyped } from './compare.js'
+import { HearsayPubSub } from '../../../ts/integrations/graphql-subscriptions.ts'
+import { HearsayEmitter } from '../../../ts/integrations/mqemitter.ts'
+import { eventTarget } from '../../../ts/integrations/pubsub.ts'
+import type { TestCluster } from '../../../ts/testing.ts'
+import { createSteadyCluster } from '../../support/steady.ts'
+import { type Application, type Call, compare, type Pick, SERVERS, several, type Untyped } from './compare.ts'
 
 /** Difference: payloads are copied as JSON, with dates, BigInts and bytes. */
 const PAYLOADS = ['text', '', 0, null, { list: [1, { a: 'ü' }] }, new Date(5), 2n ** 70n, Buffer.of(0), '\0']

@@ -1,6 +1,6 @@
 // Each known difference is named here. Those that users notice are also in
 // docs/integrations/rate-limit.md.
-import './stepped-clock.js'
+import './stepped-clock.ts'
 import 'reflect-metadata'
 import { EventEmitter } from 'node:events'
 import fastifyRateLimit from '@fastify/rate-limit'
@@ -10,11 +10,11 @@ import test from 'ava'
 import { MemoryStore, rateLimit } from 'express-rate-limit'
 import Fastify from 'fastify'
 import { RateLimiterMemory, RateLimiterRes } from 'rate-limiter-flexible'
-import type { Cluster } from '../../../ts/index.js'
-import { fastifyStore, HearsayStore, HearsayThrottlerStorage } from '../../../ts/integrations/rate-limit.js'
-import { RateLimiterHearsay } from '../../../ts/integrations/rate-limiter-flexible.js'
-import type { TestCluster } from '../../../ts/testing.js'
-import { createSteadyCluster } from '../../support/steady.js'
+import type { Cluster } from '../../../ts/index.ts'
+import { fastifyStore, HearsayStore, HearsayThrottlerStorage } from '../../../ts/integrations/rate-limit.ts'
+import { RateLimiterHearsay } from '../../../ts/integrations/rate-limiter-flexible.ts'
+import type { TestCluster } from '../../../ts/testing.ts'
+import { createSteadyCluster } from '../../support/steady.ts'
 import {
   type Application,
   type Call,
@@ -24,8 +24,8 @@ import {
   SERVERS,
   several,
   type Untyped,
-} from './compare.js'
-import { restoreClock, stopClock } from './stepped-clock.js'
+} from './compare.ts'
+import { restoreClock, stopClock } from './stepped-clock.ts'
 
 const PATIENT = { timeoutMs: 60_000 }
 const ODD_KEYS = ['', '::1', 'a b', 'ключ', 'x'.repeat(300), 'cut \ud83d', 'nul\0', 42]

@@ -16,11 +16,11 @@ import {
   HearsaySessions,
   type SessionCallback,
   type SessionData,
-} from '../../../ts/integrations/express-session.js'
-import { createPatientCluster } from '../../support/cluster.js'
-import { seeds } from '../../support/seeded.js'
-import { expressSite, fastifySite } from './sessions/sites.js'
-import { drawSteps, HOUR_MS, pickerOf, run, type Site, type Step } from './sessions/steps.js'
+} from '../../../ts/integrations/express-session.ts'
+import { createPatientCluster } from '../../support/cluster.ts'
+import { seeds } from '../../support/seeded.ts'
+import { expressSite, fastifySite } from './sessions/sites.ts'
+import { drawSteps, HOUR_MS, pickerOf, run, type Site, type Step } from './sessions/steps.ts'
 
 const { first, count } = seeds(12)
 const MAX_AGES = [HOUR_MS, HOUR_MS, HOUR_MS, undefined]

@@ -6,13 +6,13 @@
 //   events differs, and the handlers are drawn so that the outcome does not depend on it.
 import test from 'ava'
 import type { Namespace, Server } from 'socket.io'
-import type { Cluster } from '../../../ts/index.js'
-import { createAdapter } from '../../../ts/integrations/socket-io.js'
-import { createPatientCluster } from '../../support/cluster.js'
-import { REDIS_SERVER, startRedis } from '../../support/redis.js'
-import { seeds } from '../../support/seeded.js'
-import { type Pick, pickerOf, SERVERS } from './compare.js'
-import { App, CLIENTS, closeAll, type Handler, listen, type Stimulus, TEAMS } from './socket-io/app.js'
+import type { Cluster } from '../../../ts/index.ts'
+import { createAdapter } from '../../../ts/integrations/socket-io.ts'
+import { createPatientCluster } from '../../support/cluster.ts'
+import { REDIS_SERVER, startRedis } from '../../support/redis.ts'
+import { seeds } from '../../support/seeded.ts'
+import { type Pick, pickerOf, SERVERS } from './compare.ts'
+import { App, CLIENTS, closeAll, type Handler, listen, type Stimulus, TEAMS } from './socket-io/app.ts'
 
 const PATIENT = { requestsTimeout: 60_000, heartbeatTimeout: Number.POSITIVE_INFINITY }
 const ROUNDS = 20

@@ -17,12 +17,12 @@ import type { AddressInfo } from 'node:net'
 import test from 'ava'
 import { type Namespace, Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
-import { performance } from '../../../ts/common/timers.js'
-import type { Cluster } from '../../../ts/index.js'
-import { createAdapter } from '../../../ts/integrations/socket-io.js'
-import { createPatientCluster } from '../../support/cluster.js'
-import { seeded, seeds } from '../../support/seeded.js'
-import { until } from '../../support/until.js'
+import { performance } from '../../../ts/common/timers.ts'
+import type { Cluster } from '../../../ts/index.ts'
+import { createAdapter } from '../../../ts/integrations/socket-io.ts'
+import { createPatientCluster } from '../../support/cluster.ts'
+import { seeded, seeds } from '../../support/seeded.ts'
+import { until } from '../../support/until.ts'
 
 const STEPS = 25
 const CLIENTS = [0, 1, 2, 3, 4]

@@ -4,11 +4,11 @@ import test from 'ava'
 import { Keyv as InstalledKeyv } from 'keyv'
 import { Keyv as Keyv5 } from 'keyv5'
 import { createStorage } from 'unstorage'
-import { type Cache, cache, KeyvStore } from '../../../ts/cache/index.js'
-import { hearsayDriver } from '../../../ts/integrations/unstorage.js'
-import type { TestCluster } from '../../../ts/testing.js'
-import { createSteadyCluster } from '../../support/steady.js'
-import { until } from '../../support/until.js'
+import { type Cache, cache, KeyvStore } from '../../../ts/cache/index.ts'
+import { hearsayDriver } from '../../../ts/integrations/unstorage.ts'
+import type { TestCluster } from '../../../ts/testing.ts'
+import { createSteadyCluster } from '../../support/steady.ts'
+import { until } from '../../support/until.ts'
 import {
   type Application,
   type Call,
@@ -18,7 +18,7 @@ import {
   SERVERS,
   several,
   type Untyped,
-} from './compare.js'
+} from './compare.ts'
 
 const HOUR_MS = 3_600_000
 const VALUES = ['text', '', 0, 1.5, false, null, { list: [1, { a: 'ü' }] }, new Date(5), 'cut \ud83d', '\0']

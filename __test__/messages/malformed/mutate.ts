@@ -1,5 +1,5 @@
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
-import { attempt } from '../../../ts/common/errors.js'
+import { attempt } from '../../../ts/common/errors.ts'
 
 /** Boundary values of each type. */
 const SCALARS = [undefined, null, true, 0, -1, 1.5, 7, 2 ** 53, 1e300, '', 'text', '__proto__']

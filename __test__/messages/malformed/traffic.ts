@@ -1,7 +1,7 @@
-import { HearsayError } from '../../../ts/common/errors.js'
-import { MessageRouter } from '../../../ts/messages/router.js'
-import type { Space } from '../../../ts/messages/topic.js'
-import { State } from '../../../ts/state/state.js'
+import { HearsayError } from '../../../ts/common/errors.ts'
+import { MessageRouter } from '../../../ts/messages/router.ts'
+import type { Space } from '../../../ts/messages/topic.ts'
+import { State } from '../../../ts/state/state.ts'
 
 /** A topic that the library itself listens on. */
 export interface Listened {

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import test from 'ava'
 import ts from 'typescript'
-import { type Listing, listingsIn, root } from './manual.js'
+import { type Listing, listingsIn, root } from './manual.ts'
 
 /** The type of `app` in a listing: that of the first pattern that matches its page and code. */
 const APPS: [RegExp, string][] = [

@@ -2,9 +2,9 @@ import { existsSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import test from 'ava'
 import { parse as parseYaml } from 'yaml'
-import { parse } from '../../../ts/cli/command.js'
-import { COMMAND_GROUPS } from '../../../ts/cli/groups.js'
-import { filesIn, type Listing, listings, listingsIn, listingsOf, read, root } from './manual.js'
+import { parse } from '../../../ts/cli/command.ts'
+import { COMMAND_GROUPS } from '../../../ts/cli/groups.ts'
+import { filesIn, type Listing, listings, listingsIn, listingsOf, read, root } from './manual.ts'
 
 const { scripts } = JSON.parse(read('package.json'))
 const commands = (await Promise.all(COMMAND_GROUPS.map(([, load]) => load()))).flat()

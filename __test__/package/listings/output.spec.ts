@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { listingsIn, root } from './manual.js'
+import { listingsIn, root } from './manual.ts'
 
 const listings = listingsIn('js', 'ts')
 const members = listings.find(({ code }) => code.startsWith('// members.mjs'))?.code ?? ''

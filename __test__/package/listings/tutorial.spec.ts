@@ -8,7 +8,7 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import ava, { type ExecutionContext } from 'ava'
 import { freePort } from '../../support/ports.mjs'
-import { listingsIn, root } from './manual.js'
+import { listingsIn, root } from './manual.ts'
 
 const hasShell = process.platform !== 'win32' && spawnSync('bash', ['-c', 'curl --version']).status === 0
 const test = hasShell ? ava : ava.skip

@@ -7,8 +7,8 @@ import { build } from 'esbuild'
 import { choose, must, tally, temporary } from '../../../scripts/build/tools.mjs'
 import { installNode, installOnce, OBSTACLE } from '../../system/deployed/project.mjs'
 import { install } from '../packed.mjs'
-import { checkDenoWatch } from './deno-watch.js'
-import { checkReload } from './pm2.js'
+import { checkDenoWatch } from './deno-watch.ts'
+import { checkReload } from './pm2.ts'
 
 const { values, positionals } = parseArgs({
   options: { directory: { type: 'string' } },

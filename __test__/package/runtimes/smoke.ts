@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { isMainThread, parentPort, Worker } from 'node:worker_threads'
-import type * as Hearsay from '../../../ts/index.js'
+import type * as Hearsay from '../../../ts/index.ts'
 
 declare const Bun: { serve(options: object): Hearsay.RuntimeServer & { port: number } }
 declare const Deno: {

@@ -1,8 +1,8 @@
 // Sends updates, locks, writes and reads to the ready endpoints of the Service `api`, and checks the results.
-import { get } from './http.js'
-import { eventually, watch } from './plane.js'
-import type { Pod } from './pod.js'
-import type { EndpointSlice } from './resources.js'
+import { get } from './http.ts'
+import { eventually, watch } from './plane.ts'
+import type { Pod } from './pod.ts'
+import type { EndpointSlice } from './resources.ts'
 
 const KINDS = ['update', 'lock', 'write', 'read'] as const
 type Kind = (typeof KINDS)[number]

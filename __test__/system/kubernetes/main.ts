@@ -10,7 +10,7 @@ import { delimiter, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { must, ROOT } from '../../../scripts/build/tools.mjs'
-import type { Library } from './image.js'
+import type { Library } from './image.ts'
 
 export interface Job {
   library: Library

@@ -1,10 +1,10 @@
 // Stands in for the kubelets and the volume provisioner: registers nodes, and runs the pods that are scheduled there.
 import { randomUUID } from 'node:crypto'
 import { mkdirSync } from 'node:fs'
-import type { Image } from './image.js'
-import { api, RUN, watch } from './plane.js'
-import { type Machine, Pod, timestamp } from './pod.js'
-import type { PodResource, VolumeClaim } from './resources.js'
+import type { Image } from './image.ts'
+import { api, RUN, watch } from './plane.ts'
+import { type Machine, Pod, timestamp } from './pod.ts'
+import type { PodResource, VolumeClaim } from './resources.ts'
 
 const HEARTBEAT_MS = 4000
 

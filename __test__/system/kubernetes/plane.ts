@@ -9,7 +9,7 @@ import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import type { Resource } from './resources.js'
+import type { Resource } from './resources.ts'
 
 export const DNS = '10.96.0.10'
 export const GATEWAY = '10.244.0.1'

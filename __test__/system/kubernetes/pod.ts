@@ -5,10 +5,10 @@ import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { get } from './http.js'
-import type { Image } from './image.js'
-import { api, DNS, GATEWAY, LOGS, RUN, shell } from './plane.js'
-import type { PodResource, Probe, Secret } from './resources.js'
+import { get } from './http.ts'
+import type { Image } from './image.ts'
+import { api, DNS, GATEWAY, LOGS, RUN, shell } from './plane.ts'
+import type { PodResource, Probe, Secret } from './resources.ts'
 
 /** One boot of a node. */
 export interface Machine {

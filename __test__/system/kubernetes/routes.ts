@@ -1,7 +1,7 @@
 // The work of the load (load.ts), which is added to the example's server.
 import type { ServerResponse } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Cluster, Held } from '../../../ts/index.js'
+import type { Cluster, Held } from '../../../ts/index.ts'
 
 /** The part of an Express application that the routes need. */
 interface App {

@@ -2,13 +2,13 @@
 // main.ts starts this program as the first process of new namespaces.
 import { randomBytes } from 'node:crypto'
 import { inspect } from 'node:util'
-import { buildImage } from './image.js'
-import { ask, overlaps } from './load.js'
-import type { Job } from './main.js'
-import { Nodes } from './nodes.js'
-import { api, eventually, prepareMachine, RUN, shell, startPlane } from './plane.js'
-import type { Secret } from './resources.js'
-import { isListening, Workload } from './workload.js'
+import { buildImage } from './image.ts'
+import { ask, overlaps } from './load.ts'
+import type { Job } from './main.ts'
+import { Nodes } from './nodes.ts'
+import { api, eventually, prepareMachine, RUN, shell, startPlane } from './plane.ts'
+import type { Secret } from './resources.ts'
+import { isListening, Workload } from './workload.ts'
 
 const RUN_MAX_MS = 20 * 60_000
 

@@ -2,11 +2,11 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { EXAMPLE } from './image.js'
-import { ask, Load } from './load.js'
-import type { Nodes } from './nodes.js'
-import { createNamespace, eventually, shell } from './plane.js'
-import type { Pod } from './pod.js'
+import { EXAMPLE } from './image.ts'
+import { ask, Load } from './load.ts'
+import type { Nodes } from './nodes.ts'
+import { createNamespace, eventually, shell } from './plane.ts'
+import type { Pod } from './pod.ts'
 
 /** Longer than any wait after which a member concludes that it is alone, and than CoreDNS's cache. */
 const STALL_MS = 35_000

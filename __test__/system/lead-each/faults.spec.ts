@@ -6,11 +6,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { ask, MemberProcess } from '../../support/member-process.mjs'
 import { freeAddress } from '../../support/ports.mjs'
-import { Scheduler } from '../../support/scheduler.js'
-import { seeds } from '../../support/seeded.js'
-import { hasSignals } from '../../support/signals.js'
+import { Scheduler } from '../../support/scheduler.ts'
+import { seeds } from '../../support/seeded.ts'
+import { hasSignals } from '../../support/signals.ts'
 import { until } from '../../support/until.mjs'
-import { findOverlaps } from './checker.js'
+import { findOverlaps } from './checker.ts'
 
 /** Longer than the lock coordinator waits for a lease. */
 const OUTLASTS_LEASE_MS = 6_500

@@ -1,11 +1,11 @@
 // A worker process with default options. It appends what it works on to a file, which outlasts a kill.
 import { appendFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Cluster, type ClusterOptions, type Held } from '../../../ts/index.js'
-import { faults } from '../../../ts/testing.js'
+import { Cluster, type ClusterOptions, type Held } from '../../../ts/index.ts'
+import { faults } from '../../../ts/testing.ts'
 import { answer } from '../../support/calls.mjs'
-import { gate } from '../../support/gate.js'
-import type { Sample } from './checker.js'
+import { gate } from '../../support/gate.ts'
+import type { Sample } from './checker.ts'
 
 const SAMPLE_INTERVAL_MS = 50
 /** How long a function continues after its signal has aborted. Its successor must wait for that. */

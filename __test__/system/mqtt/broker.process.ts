@@ -3,9 +3,9 @@ import { once } from 'node:events'
 import { createRequire } from 'node:module'
 import { type AddressInfo, createServer } from 'node:net'
 import { Aedes, type AedesOptions } from 'aedes'
-import { nativeOf } from '../../../ts/addon/natives.js'
-import { Cluster } from '../../../ts/index.js'
-import { HearsayEmitter, HearsayPersistence } from '../../../ts/integrations/mqemitter.js'
+import { nativeOf } from '../../../ts/addon/natives.ts'
+import { Cluster } from '../../../ts/index.ts'
+import { HearsayEmitter, HearsayPersistence } from '../../../ts/integrations/mqemitter.ts'
 import { answer } from '../../support/calls.mjs'
 
 let cluster: Cluster

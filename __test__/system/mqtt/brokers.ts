@@ -3,11 +3,11 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { AedesOptions } from 'aedes'
-import { bundle } from '../../support/bundle.js'
+import { bundle } from '../../support/bundle.ts'
 import { ask, MemberProcess } from '../../support/member-process.mjs'
 import { freeAddress } from '../../support/ports.mjs'
-import { startRedis } from '../../support/redis.js'
-import { until } from '../../support/until.js'
+import { startRedis } from '../../support/redis.ts'
+import { until } from '../../support/until.ts'
 
 export type Broker = MemberProcess & { port: number }
 

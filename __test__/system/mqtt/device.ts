@@ -5,8 +5,8 @@ import {
   type IPublishPacket,
   type MqttClient,
 } from 'mqtt'
-import { until } from '../../support/until.js'
-import type { Broker, Brokers } from './brokers.js'
+import { until } from '../../support/until.ts'
+import type { Broker, Brokers } from './brokers.ts'
 
 export type Connection = MqttClient & { sessionPresent: boolean }
 

@@ -5,9 +5,9 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { AedesOptions } from 'aedes'
 import { ROOT } from '../../../scripts/build/tools.mjs'
-import { REDIS_SERVER } from '../../support/redis.js'
+import { REDIS_SERVER } from '../../support/redis.ts'
 import { installOnce } from '../deployed/project.mjs'
-import { type Brokers, startOnHearsay, startOnRedis } from './brokers.js'
+import { type Brokers, startOnHearsay, startOnRedis } from './brokers.ts'
 import {
   FAST_HEARTBEAT_MS,
   KNOWN_LIMITS,
@@ -17,7 +17,7 @@ import {
   WITH_ORPHANED_WILL,
   WITH_PARTITION,
   WITHOUT_FAULTS,
-} from './scenarios.js'
+} from './scenarios.ts'
 
 type Start = (options?: AedesOptions) => Promise<Brokers>
 

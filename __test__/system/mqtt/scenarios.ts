@@ -1,9 +1,9 @@
 // What MQTT 5 promises about sessions and wills, for a client that changes brokers. A scenario throws if it fails.
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { until } from '../../support/until.js'
-import type { Broker, Brokers } from './brokers.js'
-import { Device } from './device.js'
+import { until } from '../../support/until.ts'
+import type { Broker, Brokers } from './brokers.ts'
+import { Device } from './device.ts'
 
 export type Scenario = (brokers: Brokers, device: Device) => Promise<void>
 

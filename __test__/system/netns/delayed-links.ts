@@ -2,7 +2,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { until } from '../../support/until.js'
+import { until } from '../../support/until.ts'
 import type { Lab } from './lab.mjs'
 
 export interface DelayedLink {

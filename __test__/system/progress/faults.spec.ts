@@ -4,13 +4,13 @@
 // Each fault gets one role for each seed. `HEARSAY_SIM_SEEDS=6` covers all roles, with three and five members.
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import { Cluster, type ClusterOptions } from '../../../ts/index.js'
+import { Cluster, type ClusterOptions } from '../../../ts/index.ts'
 import { MemberProcess } from '../../support/member-process.mjs'
 import { freeAddress } from '../../support/ports.mjs'
-import { seeds } from '../../support/seeded.js'
-import { hasSignals } from '../../support/signals.js'
+import { seeds } from '../../support/seeded.ts'
+import { hasSignals } from '../../support/signals.ts'
 import { until } from '../../support/until.mjs'
-import { type Log, Workload } from './workload.js'
+import { type Log, Workload } from './workload.ts'
 
 const { first: FROM, count: SEEDS } = seeds(1)
 const ROLES = ['coordinator', 'voter', 'non-voter'] as const

@@ -1,9 +1,9 @@
 // The faulty member. It has its own process, so that it can be frozen or blocked.
-import { nativeOf } from '../../../ts/addon/natives.js'
-import { Cluster, type ClusterOptions } from '../../../ts/index.js'
-import { faults } from '../../../ts/testing.js'
+import { nativeOf } from '../../../ts/addon/natives.ts'
+import { Cluster, type ClusterOptions } from '../../../ts/index.ts'
+import { faults } from '../../../ts/testing.ts'
 import { answer } from '../../support/calls.mjs'
-import { Workload } from './workload.js'
+import { Workload } from './workload.ts'
 
 let cluster: Cluster
 let workload: Workload

@@ -1,6 +1,6 @@
 // What each member does: it claims the same jobs as all others, and offers to lead the same keys.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Cluster, Held } from '../../../ts/index.js'
+import type { Cluster, Held } from '../../../ts/index.ts'
 
 /** All members claim the same job, which changes at this interval. */
 const JOB_INTERVAL_MS = 500

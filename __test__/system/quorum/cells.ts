@@ -1,5 +1,5 @@
 // The results of the restart table: their text, and the comparison of two releases.
-import { SETUPS, titleOf } from './events.js'
+import { SETUPS, titleOf } from './events.ts'
 
 /**
  * The last three waits run from the event until the call has succeeded on all sound processes. The others are

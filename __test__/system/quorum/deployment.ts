@@ -3,9 +3,9 @@
 import { execFile } from 'node:child_process'
 import { existsSync, writeFileSync } from 'node:fs'
 import { promisify } from 'node:util'
-import type { ClusterOptions } from '../../../ts/index.js'
+import type { ClusterOptions } from '../../../ts/index.ts'
 import { ask, MemberProcess } from '../../support/member-process.mjs'
-import type { Data, View } from './member.js'
+import type { Data, View } from './member.ts'
 
 export interface Setup {
   hosts: number

@@ -1,7 +1,7 @@
 // The rows and columns of the table in docs/reference/restarts.md.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { ClusterOptions } from '../../../ts/index.js'
-import type { Deployment, Setup } from './deployment.js'
+import type { ClusterOptions } from '../../../ts/index.ts'
+import type { Deployment, Setup } from './deployment.ts'
 
 export interface Event {
   /** The first cell of the row. */

@@ -1,9 +1,9 @@
 // Runs each fault once, inside a sandbox. Its argument is a `FaultJob` as JSON.
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
-import { Deployment } from './deployment.js'
-import { FAULTS, Stage } from './faults.js'
-import { type Entry, type History, now } from './history.js'
+import { Deployment } from './deployment.ts'
+import { FAULTS, Stage } from './faults.ts'
+import { type Entry, type History, now } from './history.ts'
 
 export interface FaultJob {
   /** The installation of member.ts. */

@@ -1,12 +1,12 @@
 // Crashes, restarts and partitions of three hosts with two workers each, in a seeded order.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ask } from '../../support/member-process.mjs'
-import { seeded } from '../../support/seeded.js'
+import { seeded } from '../../support/seeded.ts'
 import { until } from '../../support/until.mjs'
-import type { Deployment, Worker } from './deployment.js'
-import { now, type Span } from './history.js'
-import type { View } from './member.js'
-import type { Progress } from './workload.js'
+import type { Deployment, Worker } from './deployment.ts'
+import { now, type Span } from './history.ts'
+import type { View } from './member.ts'
+import type { Progress } from './workload.ts'
 
 const PATIENCE_MS = 150_000
 

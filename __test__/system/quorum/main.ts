@@ -1,7 +1,7 @@
 // `npm run test:system -- restarts PACKAGE [TEXT...]`: compares the restart table of an earlier package with
 // that of this build. See "Compare restarts" in scripts/release/README.md.
 import { resolve } from 'node:path'
-import { obstacle } from '../trials/sandbox.js'
+import { obstacle } from '../trials/sandbox.ts'
 import {
   type Comparison,
   cellsToRepeat,
@@ -11,8 +11,8 @@ import {
   regressions,
   render,
   WAITS,
-} from './cells.js'
-import { runTable, select } from './table.js'
+} from './cells.ts'
+import { runTable, select } from './table.ts'
 
 const USAGE = `npm run test:system -- restarts PACKAGE [TEXT...]
 

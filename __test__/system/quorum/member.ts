@@ -1,8 +1,8 @@
 // One process of a deployment. It uses the installed package `hearsay`, which may be an earlier release.
-import type * as Hearsay from '../../../ts/index.js'
+import type * as Hearsay from '../../../ts/index.ts'
 import { answer } from '../../support/calls.mjs'
-import { loadPackage, saveCompiledCode } from '../trials/app/packages.js'
-import { messageOf, type Progress, startWorkload } from './workload.js'
+import { loadPackage, saveCompiledCode } from '../trials/app/packages.ts'
+import { messageOf, type Progress, startWorkload } from './workload.ts'
 
 const { Cluster } = loadPackage('hearsay') as typeof Hearsay
 

@@ -1,9 +1,9 @@
 // Finds out whether locks and updates resume by themselves. If not, it follows the remedy that `health()` names.
 import { ask } from '../../support/member-process.mjs'
 import { check, until } from '../../support/until.mjs'
-import type { Outcome } from './cells.js'
-import { Activity, type Deployment, type Worker } from './deployment.js'
-import type { Data, View } from './member.js'
+import type { Outcome } from './cells.ts'
+import { Activity, type Deployment, type Worker } from './deployment.ts'
+import type { Data, View } from './member.ts'
 
 const ATTEMPT_MS = 2_000
 /** A problem that lasts this long needs an operator: the longest wait that clears by itself is about half of it. */

@@ -1,7 +1,7 @@
 // The rows that only the comparison of two releases runs: the checklist's options, and one faulty server.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Deployment } from './deployment.js'
-import { type Event, ON_SEVERAL_HOSTS, SETUPS, type Sequence, THREE_HOSTS } from './events.js'
+import type { Deployment } from './deployment.ts'
+import { type Event, ON_SEVERAL_HOSTS, SETUPS, type Sequence, THREE_HOSTS } from './events.ts'
 
 /**
  * A lone seed waits 10 s for the others. After the long gap, the first hosts have decided without the last, and

@@ -2,11 +2,11 @@
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { check } from '../../support/until.mjs'
-import { type Cell, describe, type Outcome, withSteps } from './cells.js'
-import { Deployment } from './deployment.js'
-import { type Event, titleOf } from './events.js'
-import { Observer } from './observer.js'
-import { type Job, select } from './table.js'
+import { type Cell, describe, type Outcome, withSteps } from './cells.ts'
+import { Deployment } from './deployment.ts'
+import { type Event, titleOf } from './events.ts'
+import { Observer } from './observer.ts'
+import { type Job, select } from './table.ts'
 
 const { programs, selection, output } = JSON.parse(process.argv[2] as string) as Job
 

@@ -5,10 +5,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { check } from '../../support/until.mjs'
-import { install, runInSandbox } from '../trials/sandbox.js'
-import { type Cell, nameOf } from './cells.js'
-import { SEQUENCES, type Sequence, titleOf } from './events.js'
-import { RELEASE_SEQUENCES } from './release-events.js'
+import { install, runInSandbox } from '../trials/sandbox.ts'
+import { type Cell, nameOf } from './cells.ts'
+import { SEQUENCES, type Sequence, titleOf } from './events.ts'
+import { RELEASE_SEQUENCES } from './release-events.ts'
 
 /** The manual's rows, or the cells of any row whose name contains one of these texts. */
 export type Selection = 'manual' | string[]

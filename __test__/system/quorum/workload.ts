@@ -1,8 +1,8 @@
 // A process's work under faults: it competes for two locks, increments a counter, and records the results.
 import { appendFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Cluster, HearsayError } from '../../../ts/index.js'
-import { type Entry, now } from './history.js'
+import type { Cluster, HearsayError } from '../../../ts/index.ts'
+import { type Entry, now } from './history.ts'
 
 /** The process holds `leader` for as long as it can, and `job` only briefly. */
 const HOLD_MS = { leader: Number.POSITIVE_INFINITY, job: 100 }

@@ -1,11 +1,11 @@
 // An encrypted cluster that spans several regions, for the test and the benchmark.
 import { randomBytes } from 'node:crypto'
-import type { ClusterOptions } from '../../../ts/index.js'
+import type { ClusterOptions } from '../../../ts/index.ts'
 import { ask } from '../../support/member-process.mjs'
 import { PORT } from '../netns/lab.mjs'
-import { HostedMembers } from './hosted.js'
-import { addressOf, type Links, RegionNetwork } from './network.js'
-import { prioritize } from './priority.js'
+import { HostedMembers } from './hosted.ts'
+import { addressOf, type Links, RegionNetwork } from './network.ts'
+import { prioritize } from './priority.ts'
 
 /** One process per region runs that region's members. Members are assigned to the regions in turn. */
 export class Deployment extends HostedMembers {

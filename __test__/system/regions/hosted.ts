@@ -1,7 +1,7 @@
 // Members that run in child processes, several in each, and that offer the calls of `region.process.ts`.
-import { bundle } from '../../support/bundle.js'
+import { bundle } from '../../support/bundle.ts'
 import { ask, MemberProcess } from '../../support/member-process.mjs'
-import type { Calls } from './region.process.js'
+import type { Calls } from './region.process.ts'
 
 type Result<N extends keyof Calls> = Awaited<ReturnType<Calls[N]>>
 

@@ -3,9 +3,9 @@ import { type ChildProcess, spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { delayLinks } from '../netns/delayed-links.js'
+import { delayLinks } from '../netns/delayed-links.ts'
 import { Lab, obstacle as namespaceObstacle } from '../netns/lab.mjs'
-import { prioritize } from './priority.js'
+import { prioritize } from './priority.ts'
 
 export interface Links {
   /** Each region's one-way delay to a central switch. A round trip is twice the sum of two delays. */

@@ -1,8 +1,8 @@
 import test, { type ExecutionContext } from 'ava'
-import type { ClusterOptions } from '../../../ts/index.js'
-import { until } from '../../support/until.js'
-import { Deployment } from './deployment.js'
-import { obstacle } from './network.js'
+import type { ClusterOptions } from '../../../ts/index.ts'
+import { until } from '../../support/until.ts'
+import { Deployment } from './deployment.ts'
+import { obstacle } from './network.ts'
 
 /** Every pair of regions is 400 ms apart, so that no quorum is near. */
 const LINKS = { delaysMs: [100, 100, 100], jitterMs: 5, lossPercent: 1 }

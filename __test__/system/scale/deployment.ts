@@ -1,10 +1,10 @@
 // A large encrypted cluster on loopback, for the test and the benchmark.
 import { randomBytes } from 'node:crypto'
-import type { ClusterOptions } from '../../../ts/index.js'
-import { bundle } from '../../support/bundle.js'
+import type { ClusterOptions } from '../../../ts/index.ts'
+import { bundle } from '../../support/bundle.ts'
 import { ask, MemberProcess } from '../../support/member-process.mjs'
 import { until } from '../../support/until.mjs'
-import type { Calls } from './host.process.js'
+import type { Calls } from './host.process.ts'
 
 type Result<N extends keyof Calls> = Awaited<ReturnType<Calls[N]>>
 

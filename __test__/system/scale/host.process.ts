@@ -1,9 +1,9 @@
 // Runs many members in one process, and offers the calls of each by name.
 import { randomBytes } from 'node:crypto'
-import { nativeOf } from '../../../ts/addon/natives.js'
-import { cache } from '../../../ts/cache/index.js'
-import { Cluster, type ClusterOptions } from '../../../ts/index.js'
-import { HearsayStore } from '../../../ts/integrations/rate-limit.js'
+import { nativeOf } from '../../../ts/addon/natives.ts'
+import { cache } from '../../../ts/cache/index.ts'
+import { Cluster, type ClusterOptions } from '../../../ts/index.ts'
+import { HearsayStore } from '../../../ts/integrations/rate-limit.ts'
 import { answer } from '../../support/calls.mjs'
 
 /** Text of this length that does not compress well. */

@@ -1,7 +1,7 @@
 import test from 'ava'
 import { until } from '../../support/until.mjs'
-import { Deployment, WAIT_MAX_MS } from './deployment.js'
-import { broadcasts, requests, writes } from './workloads.js'
+import { Deployment, WAIT_MAX_MS } from './deployment.ts'
+import { broadcasts, requests, writes } from './workloads.ts'
 
 const MEMBERS = 270
 

@@ -1,7 +1,7 @@
 // Workloads for a large cluster. Each checks its result, and throws if it is wrong.
 import { deepStrictEqual, equal, ok } from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
-import { type Deployment, nameOf } from './deployment.js'
+import { type Deployment, nameOf } from './deployment.ts'
 
 const newPrefix = (): string => `${randomUUID().slice(0, 8)}/`
 const ascending = (numbers: unknown[]): number[] => numbers.map(Number).sort((a, b) => a - b)

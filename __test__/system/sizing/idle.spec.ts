@@ -2,9 +2,9 @@ import { constants, setPriority } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { obstacle } from '../netns/lab.mjs'
-import { DelayMeter } from '../trials/delays.js'
-import { meanIdleRate, WINDOW_MS } from './idle-rate.js'
-import { MeteredCluster, SETTLE_MS } from './metered.js'
+import { DelayMeter } from '../trials/delays.ts'
+import { meanIdleRate, WINDOW_MS } from './idle-rate.ts'
+import { MeteredCluster, SETTLE_MS } from './metered.ts'
 
 const IDLE_BYTES_PER_SECOND_MAX = 300
 /** A process is starved if it waits this long for a CPU in a second, beyond the ordinary latency. */

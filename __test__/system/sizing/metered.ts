@@ -5,7 +5,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ask } from '../../support/member-process.mjs'
 import { Lab, PORT } from '../netns/lab.mjs'
-import { HostedMembers } from '../regions/hosted.js'
+import { HostedMembers } from '../regions/hosted.ts'
 
 const MEMBERS_PER_PROCESS = 25
 const MACHINE = 'all'

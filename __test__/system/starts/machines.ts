@@ -2,8 +2,8 @@
 import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { ask, MemberProcess } from '../../support/member-process.mjs'
-import { Lab } from '../trials/machines.js'
-import type { Start } from './table.js'
+import { Lab } from '../trials/machines.ts'
+import type { Start } from './table.ts'
 
 export const SEEDS = [1, 2, 3]
 /** Wins the lock and the claim before the others restart. */

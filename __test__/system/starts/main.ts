@@ -6,8 +6,8 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { install, obstacle, runInSandbox } from '../trials/sandbox.js'
-import { pairwise, valuesOf } from './table.js'
+import { install, obstacle, runInSandbox } from '../trials/sandbox.ts'
+import { pairwise, valuesOf } from './table.ts'
 
 const path = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
 const { values, positionals } = parseArgs({

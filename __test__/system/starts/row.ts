@@ -3,8 +3,8 @@ import { execFileSync } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Health } from 'hearsay'
 import { ask } from '../../support/member-process.mjs'
-import { HOLDER, Machines, MEMBER, SEEDS } from './machines.js'
-import { expected, type Start, valuesOf } from './table.js'
+import { HOLDER, Machines, MEMBER, SEEDS } from './machines.ts'
+import { expected, type Start, valuesOf } from './table.ts'
 
 /** The timeout of a call that must succeed. */
 const PATIENCE_MS = 90_000

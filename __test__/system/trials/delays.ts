@@ -2,7 +2,7 @@
 // count that time.
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Delay, now, type Span } from './history.js'
+import { type Delay, now, type Span } from './history.ts'
 
 const SAMPLE_MS = 1_000
 /** A wait this long before each turn on a CPU is ordinary latency, and extends no deadline. */

@@ -1,5 +1,5 @@
 // Random choices that a seed determines.
-import { seeded } from '../../support/seeded.js'
+import { seeded } from '../../support/seeded.ts'
 
 export class Dice {
   readonly #next: () => number

@@ -1,6 +1,6 @@
 // The features whose availability is checked, for the members and the checkers alike.
-import type { Call } from './history.js'
-import { roundTripMs, type Topology } from './topology.js'
+import type { Call } from './history.ts'
+import { roundTripMs, type Topology } from './topology.ts'
 
 /**
  * After a fault, every feature must work and the state must converge within this time. The profile `wan`

@@ -1,8 +1,8 @@
 import test from 'ava'
-import { topologyWith } from './checks/fixture.js'
-import type { Tallies } from './checks/verdict.js'
-import { belowFloors, exercisedBy, FLOORS, sum } from './floors.js'
-import { drawPlan, type Plan } from './plan.js'
+import { topologyWith } from './checks/fixture.ts'
+import type { Tallies } from './checks/verdict.ts'
+import { belowFloors, exercisedBy, FLOORS, sum } from './floors.ts'
+import { drawPlan, type Plan } from './plan.ts'
 
 const planWith = (...traits: string[]) => drawPlan(7, { traits, kinds: ['crash'] })
 const [plain, web] = [planWith(), planWith('web')]

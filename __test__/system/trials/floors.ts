@@ -1,7 +1,7 @@
 // The least share of each guarantee's checks that a batch of runs must make on time. A checker that postpones
 // or cancels nearly everything finds nothing, so its batch fails.
-import type { Status, Tallies } from './checks/verdict.js'
-import { isPlainRestart, type Plan } from './plan.js'
+import type { Status, Tallies } from './checks/verdict.ts'
+import { isPlainRestart, type Plan } from './plan.ts'
 
 const withLocks = ({ topology }: Plan) => topology.locks
 const withWeb = ({ topology }: Plan) => topology.web

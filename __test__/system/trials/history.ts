@@ -1,8 +1,8 @@
 // What a run records: the calls of the members, and what was done to them. Times are milliseconds of one
 // monotonic clock that all processes share.
 import { readFileSync } from 'node:fs'
-import type { Kind } from './plan.js'
-import type { Topology } from './topology.js'
+import type { Kind } from './plan.ts'
+import type { Topology } from './topology.ts'
 
 export const now = (): number => Number(process.hrtime.bigint() / 1_000n) / 1_000
 

@@ -3,9 +3,9 @@
 import { randomUUID } from 'node:crypto'
 import { mkdirSync, readdirSync, renameSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { delayLinks } from '../netns/delayed-links.js'
-import { DNS_ADDRESS, DnsServer } from './dns.js'
-import { podOf, podsOf, slotsOf, type Topology } from './topology.js'
+import { delayLinks } from '../netns/delayed-links.ts'
+import { DNS_ADDRESS, DnsServer } from './dns.ts'
+import { podOf, podsOf, slotsOf, type Topology } from './topology.ts'
 
 export interface Lab {
   connect(machines: Record<string, Record<string, string[]>>): void

@@ -1,13 +1,13 @@
 // Injects the faults of a plan, and logs when each began and was over.
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { DelayMeter } from './delays.js'
-import { recoveryMs } from './features.js'
-import { type Fleet, keyOf, type Member } from './fleet.js'
-import { groupBy, type Injected, now } from './history.js'
-import type { Machines } from './machines.js'
-import type { Episode, Fault } from './plan.js'
-import { siblingsOf, slotsOf, wholePods } from './topology.js'
+import type { DelayMeter } from './delays.ts'
+import { recoveryMs } from './features.ts'
+import { type Fleet, keyOf, type Member } from './fleet.ts'
+import { groupBy, type Injected, now } from './history.ts'
+import type { Machines } from './machines.ts'
+import type { Episode, Fault } from './plan.ts'
+import { siblingsOf, slotsOf, wholePods } from './topology.ts'
 
 /** A condition outlasts the other faults by the recovery time and this time, to notice a feature that does not recover. */
 const HOLD_MS = 9_000

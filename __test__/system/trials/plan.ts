@@ -1,7 +1,7 @@
 // Draws the topology and the faults of one run from its seed. Each run uses only a few kinds of fault (swarm
 // testing).
-import { Dice } from './dice.js'
-import { recoveryMs, replicatedMs } from './features.js'
+import { Dice } from './dice.ts'
+import { recoveryMs, replicatedMs } from './features.ts'
 import {
   addTraits,
   drawPlain,
@@ -13,7 +13,7 @@ import {
   TRAITS,
   wholePods,
   zoneOf,
-} from './topology.js'
+} from './topology.ts'
 
 /** Faults that stop members and start them again. */
 export const RESTARTS = ['crash', 'host', 'rolling', 'seeds', 'all', 'scale', 'lost'] as const

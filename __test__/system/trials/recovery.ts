@@ -1,9 +1,9 @@
 // Waits until the running members have recovered, while the application continues.
-import type { DelayMeter } from './delays.js'
-import { featuresOf, recoveryMs } from './features.js'
-import type { Fleet, Member } from './fleet.js'
-import { now } from './history.js'
-import { skewMs } from './topology.js'
+import type { DelayMeter } from './delays.ts'
+import { featuresOf, recoveryMs } from './features.ts'
+import type { Fleet, Member } from './fleet.ts'
+import { now } from './history.ts'
+import { skewMs } from './topology.ts'
 
 /** A feature is seen to work only at the application's next call. */
 const NEXT_CALL_MS = 3_000

@@ -1,10 +1,10 @@
 // Formats the outcome of a run.
-import type { Facts } from './checks/facts.js'
-import type { Violation } from './checks/verdict.js'
-import { describeShares } from './floors.js'
-import { groupBy, type Span } from './history.js'
-import { describe, type Plan } from './plan.js'
-import type { Outcome } from './trial.js'
+import type { Facts } from './checks/facts.ts'
+import type { Violation } from './checks/verdict.ts'
+import { describeShares } from './floors.ts'
+import { groupBy, type Span } from './history.ts'
+import { describe, type Plan } from './plan.ts'
+import type { Outcome } from './trial.ts'
 
 /** So many violations are printed for each guarantee and episode. */
 const EXAMPLES = 3

@@ -6,8 +6,8 @@ import { mkdirSync, readFileSync, statSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
-import type { Tallies, Violation } from './checks/verdict.js'
-import type { Plan } from './plan.js'
+import type { Tallies, Violation } from './checks/verdict.ts'
+import type { Plan } from './plan.ts'
 
 const path = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
 const ROOT = path('../../..')
@@ -107,8 +107,7 @@ export async function install(
 
 /** Runs a script with `argument` as JSON. Returns its exit code, or the signal that killed it. */
 export async function runInSandbox(script: string, argument: object): Promise<number | string> {
-  const loader = ['--import=@oxc-node/core/register']
-  const line = [...UNSHARE, process.execPath, ...loader, script, JSON.stringify(argument)]
+  const line = [...UNSHARE, process.execPath, script, JSON.stringify(argument)]
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...line], {
     cwd: ROOT,
     env,

@@ -3,9 +3,9 @@
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { report } from './report.js'
-import type { Job, Result } from './sandbox.js'
-import { trial } from './trial.js'
+import { report } from './report.ts'
+import type { Job, Result } from './sandbox.ts'
+import { trial } from './trial.ts'
 
 const { plan, programs, directory, command } = JSON.parse(process.argv[2] as string) as Job
 // `ip netns` keeps its namespaces here. With a private directory, they vanish with this process.

@@ -1,5 +1,5 @@
 // Draws the deployment of one run: a plain cluster, and a few traits that change it.
-import type { Dice } from './dice.js'
+import type { Dice } from './dice.ts'
 
 /** A slot is a place for one member at a time. A pod is a network interface and a disk for one or more slots. */
 export interface Topology {

@@ -5,11 +5,11 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import type { Tallies } from './checks/verdict.js'
-import { belowFloors, describeShares, sum } from './floors.js'
-import { drawPlan, EPISODES, isAmong, KINDS, type Plan } from './plan.js'
-import { delayObstacle, install, obstacle, runSandboxed } from './sandbox.js'
-import { TRAITS } from './topology.js'
+import type { Tallies } from './checks/verdict.ts'
+import { belowFloors, describeShares, sum } from './floors.ts'
+import { drawPlan, EPISODES, isAmong, KINDS, type Plan } from './plan.ts'
+import { delayObstacle, install, obstacle, runSandboxed } from './sandbox.ts'
+import { TRAITS } from './topology.ts'
 
 const USAGE = `npm run test:system -- whole [OPTIONS]
 

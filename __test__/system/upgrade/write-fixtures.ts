@@ -1,4 +1,4 @@
-// `node --import @oxc-node/core/register __test__/system/upgrade/write-fixtures.ts PACKAGE OUTPUT`: lets the release in the directory PACKAGE write
+// `node __test__/system/upgrade/write-fixtures.ts PACKAGE OUTPUT`: lets the release in the directory PACKAGE write
 // the storage directories of three members, an earlier copy of one, and a backup. `__test__/state/stored-data.spec.ts` opens them,
 // and needs their tombstones to have expired: run this under `faketime -f -2d`.
 
@@ -9,7 +9,7 @@ import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
-import type { Cluster, RosterMember } from '../../../ts/index.js'
+import type { Cluster, RosterMember } from '../../../ts/index.ts'
 
 const [directory, output] = process.argv.slice(2)
 if (directory === undefined || output === undefined)
@@ -23,7 +23,7 @@ const FIFTY_YEARS_MS = 50 * 365 * 86_400_000
 const SAVED_WITHIN_MS = 3_000
 
 const urlOf = (file: string): string => pathToFileURL(resolve(directory, 'dist', file)).href
-const release: typeof import('../../../ts/index.js') = await import(urlOf('index.js'))
+const release: typeof import('../../../ts/index.ts') = await import(urlOf('index.js'))
 const { counters } = await import(urlOf('counters/index.js'))
 const { HearsaySessions } = await import(urlOf('integrations/express-session.js'))
 

@@ -3,7 +3,7 @@
 // cannot be fetched throws `Missing` with the reason.
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { buildStdEnv, stdSource } from '../../build/std-source.js'
+import { buildStdEnv, stdSource } from '../../build/std-source.ts'
 import { ROOT, run, tools, which } from '../../build/tools.mjs'
 
 export const CACHE = join(ROOT, '.cache', 'binaries')

@@ -1,12 +1,12 @@
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import type { Cluster } from '../../cluster.js'
-import { BoundedMap } from '../../common/bounded.js'
-import { HearsayError, messageOf } from '../../common/errors.js'
-import { checkVersion, HOSTS } from '../../common/supported.js'
-import { epochMs, performance } from '../../common/timers.js'
-import { isNextBuild } from '../../first-use.js'
-import { limitReporterOf } from '../../internals.js'
+import type { Cluster } from '../../cluster.ts'
+import { BoundedMap } from '../../common/bounded.ts'
+import { HearsayError, messageOf } from '../../common/errors.ts'
+import { checkVersion, HOSTS } from '../../common/supported.ts'
+import { epochMs, performance } from '../../common/timers.ts'
+import { isNextBuild } from '../../first-use.ts'
+import { limitReporterOf } from '../../internals.ts'
 import {
   adoptMember,
   checkProcessOptions,
@@ -14,9 +14,9 @@ import {
   currentMember,
   runningMember,
   whenMemberStarted,
-} from '../../lazy-cluster.js'
-import { useCacheHandlers } from './handlers.js'
-import { type Durations, SharedTags } from './tags.js'
+} from '../../lazy-cluster.ts'
+import { useCacheHandlers } from './handlers.ts'
+import { type Durations, SharedTags } from './tags.ts'
 
 /** The `cacheHandler` interface of Next.js. */
 export interface NextCacheHandler {

@@ -1,18 +1,18 @@
-import { spreadToAll, untilSynced } from '../../any-cluster.js'
-import type { Cluster } from '../../cluster.js'
-import { attempt, codeOf } from '../../common/errors.js'
-import { nameOf } from '../../common/hashed-names.js'
-import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
-import { isAnything, isNumber, optional, recordOf } from '../../common/shapes.js'
-import { monotonicEpochMs, setImmediate } from '../../common/timers.js'
-import { isNextBuild } from '../../first-use.js'
-import { fallbacksOf, roundTripsOf } from '../../internals.js'
-import { Inbound } from '../../messages/inbound.js'
-import type { Namespace } from '../../namespace.js'
-import { leaveAtExit } from '../../operation/leave-now.js'
-import type { Cache, CacheCluster } from '../types.js'
-import { useCacheHandlers } from './handlers.js'
-import { finiteSeconds } from './seconds.js'
+import { spreadToAll, untilSynced } from '../../any-cluster.ts'
+import type { Cluster } from '../../cluster.ts'
+import { attempt, codeOf } from '../../common/errors.ts'
+import { nameOf } from '../../common/hashed-names.ts'
+import { classifyFailure, isUnanswered } from '../../common/peer-failure.ts'
+import { isAnything, isNumber, optional, recordOf } from '../../common/shapes.ts'
+import { monotonicEpochMs, setImmediate } from '../../common/timers.ts'
+import { isNextBuild } from '../../first-use.ts'
+import { fallbacksOf, roundTripsOf } from '../../internals.ts'
+import { Inbound } from '../../messages/inbound.ts'
+import type { Namespace } from '../../namespace.ts'
+import { leaveAtExit } from '../../operation/leave-now.ts'
+import type { Cache, CacheCluster } from '../types.ts'
+import { useCacheHandlers } from './handlers.ts'
+import { finiteSeconds } from './seconds.ts'
 
 const SECOND_MS = 1_000
 /** Maximum TTL of tags and entries: 30 days. */
@@ -126,7 +126,7 @@ async function createHandlerState(parts: NextCacheParts | undefined): Promise<Ha
   }
   let publish: HandlerState['publish'] = async () => {}
   try {
-    const { shareStaticPageTags } = await import('./static.js')
+    const { shareStaticPageTags } = await import('./static.ts')
     publish = shareStaticPageTags(cluster as Cluster)
   } catch {
     // Outside of Next.js there are no static pages.

@@ -1,6 +1,6 @@
-import { codeOf } from '../../common/errors.js'
-import { setImmediate } from '../../common/timers.js'
-import type { ClaimRequest, Verdict } from './claims.js'
+import { codeOf } from '../../common/errors.ts'
+import { setImmediate } from '../../common/timers.ts'
+import type { ClaimRequest, Verdict } from './claims.ts'
 
 /** Maximum claim requests in one message. */
 const REQUESTS_PER_MESSAGE_MAX = 256

@@ -1,13 +1,13 @@
-import { linkedAbortController } from '../../common/abort.js'
-import { Backoff } from '../../common/backoff.js'
-import { BoundedMap } from '../../common/bounded.js'
-import { codeOf, fromNative, HearsayError, stoppedError, throwIfAborted } from '../../common/errors.js'
-import type { Fallbacks } from '../../common/fallbacks.js'
-import { untilAborted } from '../../common/promises.js'
-import type { LimitReached } from '../../common/reached-limits.js'
-import type { RoundTrips } from '../../common/round-trips.js'
-import { ClaimPermits } from './permits.js'
-import { RING_VOTER_COUNT } from './voters.js'
+import { linkedAbortController } from '../../common/abort.ts'
+import { Backoff } from '../../common/backoff.ts'
+import { BoundedMap } from '../../common/bounded.ts'
+import { codeOf, fromNative, HearsayError, stoppedError, throwIfAborted } from '../../common/errors.ts'
+import type { Fallbacks } from '../../common/fallbacks.ts'
+import { untilAborted } from '../../common/promises.ts'
+import type { LimitReached } from '../../common/reached-limits.ts'
+import type { RoundTrips } from '../../common/round-trips.ts'
+import { ClaimPermits } from './permits.ts'
+import { RING_VOTER_COUNT } from './voters.ts'
 
 /** First delay before a claim is retried. It doubles up to the maximum. */
 const RETRY_DELAY_MS = 20

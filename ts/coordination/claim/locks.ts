@@ -1,12 +1,12 @@
-import { codeOf, HearsayError, messageOf } from '../../common/errors.js'
-import { CLAIM_SPACE } from '../../common/lock-names.js'
-import { reasonOf } from '../../common/reasons.js'
-import { performance, sleep } from '../../common/timers.js'
-import { outsideTrace } from '../../common/untraced.js'
-import type { HealthProbe } from '../../internals.js'
-import type { Locks } from '../lock.js'
-import { splitClaimKey, undecidedError } from './claims.js'
-import type { ClaimLock } from './quorum.js'
+import { codeOf, HearsayError, messageOf } from '../../common/errors.ts'
+import { CLAIM_SPACE } from '../../common/lock-names.ts'
+import { reasonOf } from '../../common/reasons.ts'
+import { performance, sleep } from '../../common/timers.ts'
+import { outsideTrace } from '../../common/untraced.ts'
+import type { HealthProbe } from '../../internals.ts'
+import type { Locks } from '../lock.ts'
+import { splitClaimKey, undecidedError } from './claims.ts'
+import type { ClaimLock } from './quorum.ts'
 
 /**
  * Claims count as stopped if a free lock takes longer. It equals their default timeout, because a shorter

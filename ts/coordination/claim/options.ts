@@ -1,4 +1,4 @@
-import type { WaitOptions } from '../../common/wait.js'
+import type { WaitOptions } from '../../common/wait.ts'
 
 /**
  * Options of `claim`.

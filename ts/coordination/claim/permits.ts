@@ -1,5 +1,5 @@
-import { untilAborted } from '../../common/promises.js'
-import { Semaphore } from '../../common/semaphore.js'
+import { untilAborted } from '../../common/promises.ts'
+import { Semaphore } from '../../common/semaphore.ts'
 
 /**
  * Maximum claims that one member has in progress. Thousands of concurrent claims would advance in lockstep.

@@ -1,7 +1,7 @@
-import { linkedAbortController } from '../../common/abort.js'
-import { codeOf, HearsayError, throwIfAborted } from '../../common/errors.js'
-import type { Held } from '../lock.js'
-import type { Voter } from '../voters.js'
+import { linkedAbortController } from '../../common/abort.ts'
+import { codeOf, HearsayError, throwIfAborted } from '../../common/errors.ts'
+import type { Held } from '../lock.ts'
+import type { Voter } from '../voters.ts'
 import {
   type ClaimCall,
   type ClaimRequest,
@@ -11,8 +11,8 @@ import {
   REQUEST_TIMEOUT_MS,
   undecidedError,
   type Verdict,
-} from './claims.js'
-import type { ClaimPermits } from './permits.js'
+} from './claims.ts'
+import type { ClaimPermits } from './permits.ts'
 
 /** How often a call that waits for its key's lock checks whether another call has won the key. */
 const POLL_INTERVAL_MS = 100

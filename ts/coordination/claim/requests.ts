@@ -1,7 +1,7 @@
-import { classifyFailure, type PeerFailure } from '../../common/peer-failure.js'
-import type { Shape } from '../../common/shapes.js'
-import type { Inbound } from '../../messages/inbound.js'
-import type { PeerRoutes, RequestOptions } from '../peer-routes/index.js'
+import { classifyFailure, type PeerFailure } from '../../common/peer-failure.ts'
+import type { Shape } from '../../common/shapes.ts'
+import type { Inbound } from '../../messages/inbound.ts'
+import type { PeerRoutes, RequestOptions } from '../peer-routes/index.ts'
 
 /**
  * Errors that do not count against a relay, because a request that is too large or whose timeout is short

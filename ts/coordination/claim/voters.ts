@@ -1,4 +1,4 @@
-import type { PeerView } from '../../members/peer-view.js'
+import type { PeerView } from '../../members/peer-view.ts'
 
 /** Number of members on the ring that must agree to a claim: the key's owner and its successors. */
 export const RING_VOTER_COUNT = 3

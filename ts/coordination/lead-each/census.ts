@@ -1,12 +1,12 @@
 // Reads from this member's replica which jobs exist, and who leads each of their keys. It needs no worker here.
-import { attempt } from '../../common/errors.js'
-import type { Member } from '../../common/member.js'
-import type { Shape } from '../../common/shapes.js'
-import type { State } from '../../state/state.js'
-import { listLeaders } from '../leaders.js'
-import { isKeptList, KEPT_PREFIX, writerOf } from './kept-lists.js'
-import { isListRecord, LIST_PREFIX } from './lists.js'
-import { ANNOUNCEMENT_PREFIX, digestOf, isAnnouncement, type Packed, unpack } from './records.js'
+import { attempt } from '../../common/errors.ts'
+import type { Member } from '../../common/member.ts'
+import type { Shape } from '../../common/shapes.ts'
+import type { State } from '../../state/state.ts'
+import { listLeaders } from '../leaders.ts'
+import { isKeptList, KEPT_PREFIX, writerOf } from './kept-lists.ts'
+import { isListRecord, LIST_PREFIX } from './lists.ts'
+import { ANNOUNCEMENT_PREFIX, digestOf, isAnnouncement, type Packed, unpack } from './records.ts'
 
 /** One job, as a replica shows it. */
 export interface JobCensus {

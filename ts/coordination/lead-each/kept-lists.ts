@@ -1,12 +1,12 @@
 // Keeps each worker's list beyond its death, so that operators see which keys it has left without a worker. All other
 // records of a job are ephemeral, and disappear exactly then.
-import { onAbort } from '../../common/abort.js'
-import { attempt } from '../../common/errors.js'
-import type { Member } from '../../common/member.js'
-import { isString, listOf, recordOf, type Shape } from '../../common/shapes.js'
-import { clearInterval, setInterval } from '../../common/timers.js'
-import { hostOf, type State } from '../../state/state.js'
-import { digestOf, type Packed, pack } from './records.js'
+import { onAbort } from '../../common/abort.ts'
+import { attempt } from '../../common/errors.ts'
+import type { Member } from '../../common/member.ts'
+import { isString, listOf, recordOf, type Shape } from '../../common/shapes.ts'
+import { clearInterval, setInterval } from '../../common/timers.ts'
+import { hostOf, type State } from '../../state/state.ts'
+import { digestOf, type Packed, pack } from './records.ts'
 
 /** The prefix of the state keys of {@link KeptList}s. `space\0name/number/memberId` follows. */
 export const KEPT_PREFIX = 'kept\0'

@@ -1,4 +1,4 @@
-import { HearsayError } from '../../common/errors.js'
+import { HearsayError } from '../../common/errors.ts'
 
 /**
  * Maximum keys in all lists of one member. The last worker runs them all, and each takes one of its 65,536 lock

@@ -1,5 +1,5 @@
-import { messageOf } from '../../common/errors.js'
-import { performance } from '../../common/timers.js'
+import { messageOf } from '../../common/errors.ts'
+import { performance } from '../../common/timers.ts'
 
 /** A job logs one failure in this time. When a database is down, all its keys fail alike. */
 const LOG_INTERVAL_MS = 1_000

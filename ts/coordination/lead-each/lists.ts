@@ -1,13 +1,13 @@
 // Tells operators which jobs this member works for. An announcement cannot do that: it disappears with the seat,
 // so a job would vanish exactly when none of its keys has a worker.
 import { randomUUID } from 'node:crypto'
-import { attempt } from '../../common/errors.js'
-import { fullLockName } from '../../common/lock-names.js'
-import { perProcess } from '../../common/per-process.js'
-import { isCount, isString, recordOf, type Shape } from '../../common/shapes.js'
-import { hostOf, type State } from '../../state/state.js'
-import { LEAD_SPACE, type Locks } from '../lock.js'
-import type { KeptLists } from './kept-lists.js'
+import { attempt } from '../../common/errors.ts'
+import { fullLockName } from '../../common/lock-names.ts'
+import { perProcess } from '../../common/per-process.ts'
+import { isCount, isString, recordOf, type Shape } from '../../common/shapes.ts'
+import { hostOf, type State } from '../../state/state.ts'
+import { LEAD_SPACE, type Locks } from '../lock.ts'
+import type { KeptLists } from './kept-lists.ts'
 
 /** The prefix of the state keys of {@link ListRecord}s. The rest is like that of the other records of a job. */
 export const LIST_PREFIX = 'list\0'

@@ -1,8 +1,8 @@
-import { linkedAbortController } from '../../common/abort.js'
-import { attempt, codeOf } from '../../common/errors.js'
-import { DELAY_MAX_MS, sleep } from '../../common/timers.js'
-import type { Held } from '../lock.js'
-import { divide } from './divide.js'
+import { linkedAbortController } from '../../common/abort.ts'
+import { attempt, codeOf } from '../../common/errors.ts'
+import { DELAY_MAX_MS, sleep } from '../../common/timers.ts'
+import type { Held } from '../lock.ts'
+import { divide } from './divide.ts'
 import {
   type Announcement,
   type Division,
@@ -12,7 +12,7 @@ import {
   rankOf,
   tenureId,
   unpack,
-} from './records.js'
+} from './records.ts'
 
 /** Changes within this time share one plan. */
 const PLAN_DELAY_MS = 1

@@ -1,7 +1,7 @@
 // What the workers of one `leadEach` name share through the state. Each entry is ephemeral and has one writer.
 import { createHash, randomUUID } from 'node:crypto'
-import { attempt } from '../../common/errors.js'
-import { countMalformed, expectMalformed } from '../../common/malformed.js'
+import { attempt } from '../../common/errors.ts'
+import { countMalformed, expectMalformed } from '../../common/malformed.ts'
 import {
   isBoolean,
   isCount,
@@ -10,8 +10,8 @@ import {
   optional,
   recordOf,
   type Shape,
-} from '../../common/shapes.js'
-import type { State } from '../../state/state.js'
+} from '../../common/shapes.ts'
+import type { State } from '../../state/state.ts'
 
 /** Characters of a key's digest, which are 72 bits. */
 const DIGEST_LENGTH = 12

@@ -4,12 +4,12 @@
 //   share one lease, so a worker has its seat exactly while it can hold the locks of keys.
 // - One seated worker is elected *planner*, and writes the division to the state.
 // - Each key is the task `name/key`. Only its lock excludes a second worker, so a stale plan is harmless.
-import { after, type Timer } from '../../common/timers.js'
-import type { State } from '../../state/state.js'
-import type { LeadHost, Leading, LeadOptions } from '../lead.js'
-import { type Held, LEAD_SPACE, type Locks } from '../lock.js'
-import { type FailureHost, keyFailureReporter } from './key-failures.js'
-import { Planner, type PlannerHost } from './planner.js'
+import { after, type Timer } from '../../common/timers.ts'
+import type { State } from '../../state/state.ts'
+import type { LeadHost, Leading, LeadOptions } from '../lead.ts'
+import { type Held, LEAD_SPACE, type Locks } from '../lock.ts'
+import { type FailureHost, keyFailureReporter } from './key-failures.ts'
+import { Planner, type PlannerHost } from './planner.ts'
 import {
   createSeat,
   type Division,
@@ -21,7 +21,7 @@ import {
   type Records,
   tenureId,
   unpack,
-} from './records.js'
+} from './records.ts'
 
 /** Late functions that settle within this time share one announcement. */
 const ANNOUNCE_DELAY_MS = 1_000

@@ -1,10 +1,10 @@
-import { BoundedMap } from '../../common/bounded.js'
-import type { RoundTrips } from '../../common/round-trips.js'
-import type { Shape } from '../../common/shapes.js'
-import { performance } from '../../common/timers.js'
-import type { WaitOptions } from '../../common/wait.js'
-import { connectionless } from '../../messages/connectionless.js'
-import type { Inbound } from '../../messages/inbound.js'
+import { BoundedMap } from '../../common/bounded.ts'
+import type { RoundTrips } from '../../common/round-trips.ts'
+import type { Shape } from '../../common/shapes.ts'
+import { performance } from '../../common/timers.ts'
+import type { WaitOptions } from '../../common/wait.ts'
+import { connectionless } from '../../messages/connectionless.ts'
+import type { Inbound } from '../../messages/inbound.ts'
 
 /**
  * A request whose stream stalls is repeated as a datagram after 500 ms or more, so its answer takes longer than this

@@ -2,10 +2,10 @@
 //
 // Members of different releases must compute the same result. Test vectors therefore fix the order of the
 // keys, the number of rounds and the rounding of the quotas.
-import { wrongArgument } from '../../common/check.js'
-import { HearsayError } from '../../common/errors.js'
-import { Quotas } from './quotas.js'
-import type { RingLookup } from './table.js'
+import { wrongArgument } from '../../common/check.ts'
+import { HearsayError } from '../../common/errors.ts'
+import { Quotas } from './quotas.ts'
+import type { RingLookup } from './table.ts'
 
 /** The most keys that one call reads, including duplicates. It must not exceed {@link INDEX_RANGE}. */
 const KEYS_MAX = 2_000_000

@@ -1,4 +1,4 @@
-import type { NativeEvent } from '../../addon/packed.js'
+import type { NativeEvent } from '../../addon/packed.ts'
 import {
   above,
   argument,
@@ -12,17 +12,17 @@ import {
   warnOnce,
   wrong,
   wrongArgument,
-} from '../../common/check.js'
-import { bindListeners } from '../../common/context.js'
-import { Emitter } from '../../common/emitter.js'
-import { attempt, callAddon, fromNative } from '../../common/errors.js'
-import { filterTags, type Member } from '../../common/member.js'
-import { TAGS_IN_FILTER_HINT } from '../../members/filter.js'
-import { binding, type NativeRing, type RingEntry } from '../../native.js'
-import { assignKeys, readKeys } from './assign.js'
-import type { HashRingOptions, RingChange, RingMember, RingOptions } from './options.js'
-import { type SelectMembers, selectForApplication } from './select.js'
-import { RingLookup } from './table.js'
+} from '../../common/check.ts'
+import { bindListeners } from '../../common/context.ts'
+import { Emitter } from '../../common/emitter.ts'
+import { attempt, callAddon, fromNative } from '../../common/errors.ts'
+import { filterTags, type Member } from '../../common/member.ts'
+import { TAGS_IN_FILTER_HINT } from '../../members/filter.ts'
+import { binding, type NativeRing, type RingEntry } from '../../native.ts'
+import { assignKeys, readKeys } from './assign.ts'
+import type { HashRingOptions, RingChange, RingMember, RingOptions } from './options.ts'
+import { type SelectMembers, selectForApplication } from './select.ts'
+import { RingLookup } from './table.ts'
 
 /** `owners` looks up at most this many nodes in TypeScript. For more, a call into the addon is faster. */
 const JS_LOOKUP_OWNERS_MAX = 16

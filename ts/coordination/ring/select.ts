@@ -1,5 +1,5 @@
-import { COMMAND_TAG, DRAINING_TAG, hasTags, type Member } from '../../common/member.js'
-import type { RingOptions } from './options.js'
+import { COMMAND_TAG, DRAINING_TAG, hasTags, type Member } from '../../common/member.ts'
+import type { RingOptions } from './options.ts'
 
 /** Chooses the members of a ring from the live members. */
 export type SelectMembers = (members: readonly Member[], options: RingOptions) => readonly Member[]

@@ -1,4 +1,4 @@
-import type { RingTable } from '../../native.js'
+import type { RingTable } from '../../native.ts'
 
 const utf8 = new TextEncoder()
 /** Scratch buffer for hashing keys, with a word view and a byte view. Longer keys get their own buffer. */

@@ -1,6 +1,6 @@
-import { flagForShell } from '../../common/plain.js'
-import { isMissing } from './members.js'
-import type { RosterMember } from './types.js'
+import { flagForShell } from '../../common/plain.ts'
+import { isMissing } from './members.ts'
+import type { RosterMember } from './types.ts'
 
 /** Returns the shell command that shows a roster, or that removes one of its members. */
 export function rosterCommand(roster: string, change?: { remove: string }): string {

@@ -2,7 +2,7 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { HearsayError, messageOf } from '../../common/errors.js'
+import { HearsayError, messageOf } from '../../common/errors.ts'
 
 const ID_PATTERN = /^[0-9a-f]{16}$/
 

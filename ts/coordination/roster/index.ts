@@ -13,19 +13,19 @@ import {
   object,
   show,
   wrongArgument,
-} from '../../common/check.js'
-import { bindListeners } from '../../common/context.js'
-import { Emitter } from '../../common/emitter.js'
-import { attempt, codeOf, fromNative, HearsayError, throwLater } from '../../common/errors.js'
-import type { Member } from '../../common/member.js'
-import { DELAY_MAX_MS, performance, sleep } from '../../common/timers.js'
-import { signal, type Wait, type WaitOptions } from '../../common/wait.js'
-import { hostOf, type State } from '../../state/state.js'
-import { REMOVE } from '../../state/update.js'
-import type { StateChange } from '../../state/watchers.js'
-import { directoryId, savedDirectoryId } from './directory.js'
-import { listRosterMembers } from './members.js'
-import { type Placement, placementOf } from './placement.js'
+} from '../../common/check.ts'
+import { bindListeners } from '../../common/context.ts'
+import { Emitter } from '../../common/emitter.ts'
+import { attempt, codeOf, fromNative, HearsayError, throwLater } from '../../common/errors.ts'
+import type { Member } from '../../common/member.ts'
+import { DELAY_MAX_MS, performance, sleep } from '../../common/timers.ts'
+import { signal, type Wait, type WaitOptions } from '../../common/wait.ts'
+import { hostOf, type State } from '../../state/state.ts'
+import { REMOVE } from '../../state/update.ts'
+import type { StateChange } from '../../state/watchers.ts'
+import { directoryId, savedDirectoryId } from './directory.ts'
+import { listRosterMembers } from './members.ts'
+import { type Placement, placementOf } from './placement.ts'
 import {
   EMPTY_RECORD,
   findEntry,
@@ -36,9 +36,9 @@ import {
   withMember,
   withoutMember,
   withoutRemovedName,
-} from './record.js'
-import { RosterStep, type RunningAttempt } from './step.js'
-import type { RosterMember } from './types.js'
+} from './record.ts'
+import { RosterStep, type RunningAttempt } from './step.ts'
+import type { RosterMember } from './types.ts'
 
 export type { RosterMember }
 

@@ -1,5 +1,5 @@
-import type { RosterRecord } from './record.js'
-import type { RosterMember } from './types.js'
+import type { RosterRecord } from './record.ts'
+import type { RosterMember } from './types.ts'
 
 /** Lists the members of a roster by name. `unfilled` has those whose copy the pending change waits for. */
 export function listRosterMembers(

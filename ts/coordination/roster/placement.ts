@@ -1,5 +1,5 @@
-import { HashRing } from '../ring/index.js'
-import type { RosterEntry } from './record.js'
+import { HashRing } from '../ring/index.ts'
+import type { RosterEntry } from './record.ts'
 
 /** The owners of keys under one list of a roster's members. It never changes. */
 export interface Placement {

@@ -1,11 +1,11 @@
 // The health problems of the rosters that a member has opened.
-import { show } from '../../common/check.js'
-import { messageOf } from '../../common/errors.js'
-import type { HealthProbe } from '../../internals.js'
-import { STUCK_AFTER_ABORT_MS } from '../leader-runs.js'
-import { removalCommand, rosterCommand } from './command.js'
-import type { Roster } from './index.js'
-import { isMissing } from './members.js'
+import { show } from '../../common/check.ts'
+import { messageOf } from '../../common/errors.ts'
+import type { HealthProbe } from '../../internals.ts'
+import { STUCK_AFTER_ABORT_MS } from '../leader-runs.ts'
+import { removalCommand, rosterCommand } from './command.ts'
+import type { Roster } from './index.ts'
+import { isMissing } from './members.ts'
 
 /** Maximum members of one roster that a health problem names. */
 const LISTED_MEMBERS_MAX = 10

@@ -1,9 +1,9 @@
 // The state value of a roster, and the changes that atomic updates make to it.
 
 import { randomInt } from 'node:crypto'
-import { show } from '../../common/check.js'
-import { HearsayError } from '../../common/errors.js'
-import { flagForShell } from '../../common/plain.js'
+import { show } from '../../common/check.ts'
+import { HearsayError } from '../../common/errors.ts'
+import { flagForShell } from '../../common/plain.ts'
 import {
   either,
   isCount,
@@ -13,7 +13,7 @@ import {
   oneOf,
   optional,
   recordOf,
-} from '../../common/shapes.js'
+} from '../../common/shapes.ts'
 
 export const WEIGHT_MAX = 1_000
 const MEMBERS_MAX = 1_000

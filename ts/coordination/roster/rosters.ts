@@ -1,10 +1,10 @@
-import { argument, fitsUtf8, only, wrong } from '../../common/check.js'
-import { HearsayError } from '../../common/errors.js'
-import { perProcess } from '../../common/per-process.js'
-import { outsideTrace } from '../../common/untraced.js'
-import { addProbe } from '../../health/probes.js'
-import { Roster, type RosterHost } from './index.js'
-import { findFailingChange, findLostCopies, findMissingMembers, findStuckFill } from './problems.js'
+import { argument, fitsUtf8, only, wrong } from '../../common/check.ts'
+import { HearsayError } from '../../common/errors.ts'
+import { perProcess } from '../../common/per-process.ts'
+import { outsideTrace } from '../../common/untraced.ts'
+import { addProbe } from '../../health/probes.ts'
+import { Roster, type RosterHost } from './index.ts'
+import { findFailingChange, findLostCopies, findMissingMembers, findStuckFill } from './problems.ts'
 
 /** The reserved namespace of all rosters, without the prefix `hearsay/`. */
 export const ROSTERS_NAMESPACE = 'rosters'

@@ -1,5 +1,5 @@
-import { Backoff } from '../../common/backoff.js'
-import { performance, sleep } from '../../common/timers.js'
+import { Backoff } from '../../common/backoff.ts'
+import { performance, sleep } from '../../common/timers.ts'
 
 const RETRY_INITIAL_MS = 250
 const RETRY_MAX_MS = 8_000

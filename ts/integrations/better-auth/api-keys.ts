@@ -1,11 +1,11 @@
 import { isDeepStrictEqual } from 'node:util'
-import { writeIgnoringQuotas } from '../../addon/natives.js'
-import { type AnyCluster, spreadToAll } from '../../any-cluster.js'
-import { isRecord, isString, recordOf } from '../../common/shapes.js'
-import { Inbound } from '../../messages/inbound.js'
-import type { State } from '../../state/state.js'
-import { shared } from '../common/shared.js'
-import { hashKey, parseJsonObject, VALUE_PREFIX } from './values.js'
+import { writeIgnoringQuotas } from '../../addon/natives.ts'
+import { type AnyCluster, spreadToAll } from '../../any-cluster.ts'
+import { isRecord, isString, recordOf } from '../../common/shapes.ts'
+import { Inbound } from '../../messages/inbound.ts'
+import type { State } from '../../state/state.ts'
+import { shared } from '../common/shared.ts'
+import { hashKey, parseJsonObject, VALUE_PREFIX } from './values.ts'
 
 /**
  * Prefix of all storage keys of the `@better-auth/api-key` plugin. The plugin stores each API key twice, by

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
-import { attempt } from '../../common/errors.js'
-import { isRecord } from '../../common/shapes.js'
+import { attempt } from '../../common/errors.ts'
+import { isRecord } from '../../common/shapes.ts'
 
 /** State key prefix for all values except sessions. */
 export const VALUE_PREFIX = '='

@@ -1,8 +1,8 @@
-import type { AnyCluster, ClusterSource } from '../../any-cluster.js'
-import { FirstUse } from '../../first-use.js'
-import { Inbound } from '../../messages/inbound.js'
-import type { Namespace } from '../../namespace.js'
-import { values } from './values.js'
+import type { AnyCluster, ClusterSource } from '../../any-cluster.ts'
+import { FirstUse } from '../../first-use.ts'
+import { Inbound } from '../../messages/inbound.ts'
+import type { Namespace } from '../../namespace.ts'
+import { values } from './values.ts'
 
 /** The namespace in which an integration sends and receives the payloads of its host library. */
 export interface Channel {

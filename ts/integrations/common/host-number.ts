@@ -1,6 +1,6 @@
-import { wrong } from '../../common/check.js'
-import { HearsayError, messageOf } from '../../common/errors.js'
-import { DELAY_MAX_MS } from '../../common/timers.js'
+import { wrong } from '../../common/check.ts'
+import { HearsayError, messageOf } from '../../common/errors.ts'
+import { DELAY_MAX_MS } from '../../common/timers.ts'
 
 /**
  * Converts a number from the options of a host library. Hosts only compute with their numbers, so a string from

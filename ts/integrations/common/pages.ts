@@ -1,5 +1,5 @@
-import { nextTurn } from '../../common/timers.js'
-import type { State } from '../../state/state.js'
+import { nextTurn } from '../../common/timers.ts'
+import type { State } from '../../state/state.ts'
 
 /** Reading this many entries blocks the event loop for about 10 ms, and destroying as many sessions for 60 ms. */
 const PAGE_KEYS_MAX = 1_000

@@ -1,9 +1,9 @@
-import { BoundedMap } from '../../common/bounded.js'
-import { codeOf } from '../../common/errors.js'
-import { isBuffer, isCount, isString, type Shape, tupleOf } from '../../common/shapes.js'
-import { limitReporterOf } from '../../internals.js'
-import type { Sent } from '../../messages/publisher.js'
-import type { Namespace } from '../../namespace.js'
+import { BoundedMap } from '../../common/bounded.ts'
+import { codeOf } from '../../common/errors.ts'
+import { isBuffer, isCount, isString, type Shape, tupleOf } from '../../common/shapes.ts'
+import { limitReporterOf } from '../../internals.ts'
+import type { Sent } from '../../messages/publisher.ts'
+import type { Namespace } from '../../namespace.ts'
 
 /**
  * Maximum size of a message that is broadcast in parts, in bytes: half of the send queue for a slow member.

@@ -1,6 +1,6 @@
-import { checkedCluster } from '../../any-cluster.js'
-import type { Cluster } from '../../cluster.js'
-import { perProcess } from '../../common/per-process.js'
+import { checkedCluster } from '../../any-cluster.ts'
+import type { Cluster } from '../../cluster.ts'
+import { perProcess } from '../../common/per-process.ts'
 
 /**
  * Returns a function that calls `make` once per cluster and name, and then returns the cached result. The

@@ -1,6 +1,6 @@
-import type { ClusterSource } from '../../any-cluster.js'
-import { FirstUse } from '../../first-use.js'
-import { onMemberStop } from '../../members/stop.js'
+import type { ClusterSource } from '../../any-cluster.ts'
+import { FirstUse } from '../../first-use.ts'
+import { onMemberStop } from '../../members/stop.ts'
 
 /**
  * Calls `listener` once, when the member stops or soon if it has stopped. Returns a function that cancels the call.

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import type { Namespace } from '../../namespace.js'
+import type { Namespace } from '../../namespace.ts'
 
 /** Maximum length of a topic plus its namespace's name, in bytes. */
 const TOPIC_BYTES_MAX = 246

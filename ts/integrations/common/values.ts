@@ -1,6 +1,6 @@
 import { types } from 'node:util'
-import { borrowing, toOwnArrayBuffer, type ValueCodec } from '../../common/codec.js'
-import { perProcess } from '../../common/per-process.js'
+import { borrowing, toOwnArrayBuffer, type ValueCodec } from '../../common/codec.ts'
+import { perProcess } from '../../common/per-process.ts'
 
 /**
  * The first byte of an encoded value that plain JSON cannot represent. It is followed by the length of the

@@ -1,8 +1,8 @@
-import type { AnyCluster } from '../../any-cluster.js'
-import { isBuffer } from '../../common/shapes.js'
-import { Inbound } from '../../messages/inbound.js'
-import { shared } from '../common/shared.js'
-import { values } from '../common/values.js'
+import type { AnyCluster } from '../../any-cluster.ts'
+import { isBuffer } from '../../common/shapes.ts'
+import { Inbound } from '../../messages/inbound.ts'
+import { shared } from '../common/shared.ts'
+import { values } from '../common/values.ts'
 
 /**
  * Delivers a message from the member `from` to one open copy of a document. Resolves when any replies have

@@ -1,7 +1,7 @@
 import type { IncomingMessage } from '@hocuspocus/server'
-import { attempt } from '../../common/errors.js'
-import { isRecord } from '../../common/shapes.js'
-import { values } from '../common/values.js'
+import { attempt } from '../../common/errors.ts'
+import { isRecord } from '../../common/shapes.ts'
+import { values } from '../common/values.ts'
 
 /** The Hocuspocus message types that servers exchange. */
 const SYNC = 0

@@ -1,9 +1,9 @@
 import { randomUUID } from 'node:crypto'
-import { attempt } from '../../common/errors.js'
-import { isAnything, isString, optional, recordOf } from '../../common/shapes.js'
-import { queueMicrotask } from '../../common/timers.js'
-import { type Broker, type Client, hash } from './packets.js'
-import type { PacketStore } from './store.js'
+import { attempt } from '../../common/errors.ts'
+import { isAnything, isString, optional, recordOf } from '../../common/shapes.ts'
+import { queueMicrotask } from '../../common/timers.ts'
+import { type Broker, type Client, hash } from './packets.ts'
+import type { PacketStore } from './store.ts'
 
 /** Prefix of the keys that name a client's latest connection. It is followed by the hash of a client ID. */
 const CONNECTION_PREFIX = 'c/'

@@ -1,5 +1,5 @@
-import { copyForStorage, hash, isPacket, type Packet } from './packets.js'
-import type { PacketStore } from './store.js'
+import { copyForStorage, hash, isPacket, type Packet } from './packets.ts'
+import type { PacketStore } from './store.ts'
 
 const prefixOf = (client: string): string => `i/${hash(client)}/`
 const keyOf = (client: string, { messageId }: Packet): string => `${prefixOf(client)}${messageId}`

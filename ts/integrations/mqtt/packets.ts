@@ -9,7 +9,7 @@ import {
   optional,
   recordOf,
   type Shape,
-} from '../../common/shapes.js'
+} from '../../common/shapes.ts'
 
 /** The fields of an aedes packet that the persistence uses. */
 export interface Packet {

@@ -1,10 +1,10 @@
-import { BoundedMap } from '../../common/bounded.js'
-import { attempt } from '../../common/errors.js'
-import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
-import type { LimitReached } from '../../common/reached-limits.js'
-import { isString, listOf } from '../../common/shapes.js'
-import { after, performance, type Timer } from '../../common/timers.js'
-import type { Inbound } from '../../messages/inbound.js'
+import { BoundedMap } from '../../common/bounded.ts'
+import { attempt } from '../../common/errors.ts'
+import { classifyFailure, isUnanswered } from '../../common/peer-failure.ts'
+import type { LimitReached } from '../../common/reached-limits.ts'
+import { isString, listOf } from '../../common/shapes.ts'
+import { after, performance, type Timer } from '../../common/timers.ts'
+import type { Inbound } from '../../messages/inbound.ts'
 
 /** Topic on which a broker requests the IDs of the retained messages that another broker has stored. */
 const STORED_IDS_TOPIC = 'retained'

@@ -1,10 +1,10 @@
-import { attempt } from '../../common/errors.js'
-import { perProcess } from '../../common/per-process.js'
-import { limitReporterOf } from '../../internals.js'
-import { copyForStorage, hash, isPacket, type Packet } from './packets.js'
-import { RetainedPreviews } from './previews.js'
-import type { PacketStore } from './store.js'
-import { createTopicMatcher, TopicTree } from './topic-tree.js'
+import { attempt } from '../../common/errors.ts'
+import { perProcess } from '../../common/per-process.ts'
+import { limitReporterOf } from '../../internals.ts'
+import { copyForStorage, hash, isPacket, type Packet } from './packets.ts'
+import { RetainedPreviews } from './previews.ts'
+import type { PacketStore } from './store.ts'
+import { createTopicMatcher, TopicTree } from './topic-tree.ts'
 
 const RETAINED_PREFIX = 'r/'
 

@@ -1,4 +1,4 @@
-import type { Subscription } from './packets.js'
+import type { Subscription } from './packets.ts'
 
 /** The most recent attempt to store the subscriptions of one MQTT SUBSCRIBE packet. */
 interface SubscriptionWrite {

@@ -1,7 +1,7 @@
-import { BoundedMap } from '../../common/bounded.js'
-import { warnOnce } from '../../common/check.js'
-import { isCount } from '../../common/shapes.js'
-import { epochMs } from '../../common/timers.js'
+import { BoundedMap } from '../../common/bounded.ts'
+import { warnOnce } from '../../common/check.ts'
+import { isCount } from '../../common/shapes.ts'
+import { epochMs } from '../../common/timers.ts'
 
 /** The topic filter on which aedes hears of connections, and closes its own with the same client ID. */
 const CONNECTS_FILTER = '$SYS/+/new/clients'

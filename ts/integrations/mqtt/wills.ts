@@ -1,8 +1,8 @@
-import { warnOnce } from '../../common/check.js'
-import { attempt, codeOf } from '../../common/errors.js'
-import { keyPages } from '../common/pages.js'
-import { type Broker, copyForStorage, hash, isPacket, type Packet } from './packets.js'
-import type { PacketStore } from './store.js'
+import { warnOnce } from '../../common/check.ts'
+import { attempt, codeOf } from '../../common/errors.ts'
+import { keyPages } from '../common/pages.ts'
+import { type Broker, copyForStorage, hash, isPacket, type Packet } from './packets.ts'
+import type { PacketStore } from './store.ts'
 
 /** Prefix of the state keys. It is followed by the hash of a client ID. */
 const WILL_PREFIX = 'w/'

@@ -1,14 +1,14 @@
 import { ClientProxy, type ReadPacket, type WritePacket } from '@nestjs/microservices'
-import type { AnyCluster, ClusterSource } from '../../any-cluster.js'
-import { knownOptions } from '../../common/check.js'
-import { filterTags } from '../../common/member.js'
-import { checkVersion } from '../../common/supported.js'
-import { nextTurn, performance } from '../../common/timers.js'
-import type { FirstUse } from '../../first-use.js'
-import type { AnyOptions } from '../../messages/balancer.js'
-import { type Channel, channelOn } from '../common/channel.js'
-import { optionalTimeoutMs } from '../common/host-number.js'
-import { topicOf } from '../common/topic.js'
+import type { AnyCluster, ClusterSource } from '../../any-cluster.ts'
+import { knownOptions } from '../../common/check.ts'
+import { filterTags } from '../../common/member.ts'
+import { checkVersion } from '../../common/supported.ts'
+import { nextTurn, performance } from '../../common/timers.ts'
+import type { FirstUse } from '../../first-use.ts'
+import type { AnyOptions } from '../../messages/balancer.ts'
+import { type Channel, channelOn } from '../common/channel.ts'
+import { optionalTimeoutMs } from '../common/host-number.ts'
+import { topicOf } from '../common/topic.ts'
 import {
   CANCEL_TOPIC,
   type Call,
@@ -17,7 +17,7 @@ import {
   LONG_POLL_MS,
   MESSAGE_PREFIX,
   NEXT_TOPIC,
-} from './wire.js'
+} from './wire.ts'
 
 checkVersion('@nestjs/microservices')
 

@@ -1,9 +1,9 @@
-import type { AnyCluster } from '../../any-cluster.js'
-import { isCount } from '../../common/shapes.js'
-import { Inbound } from '../../messages/inbound.js'
-import { shared } from '../common/shared.js'
-import { values } from '../common/values.js'
-import { CANCEL_TOPIC, NEXT_TOPIC } from './wire.js'
+import type { AnyCluster } from '../../any-cluster.ts'
+import { isCount } from '../../common/shapes.ts'
+import { Inbound } from '../../messages/inbound.ts'
+import { shared } from '../common/shared.ts'
+import { values } from '../common/values.ts'
+import { CANCEL_TOPIC, NEXT_TOPIC } from './wire.ts'
 
 /** One server's open observables, by stream ID. */
 export interface StreamOwner {

@@ -1,6 +1,6 @@
 // The topics and payloads between `HearsayClient` and `HearsayServer`.
 import type { ReadPacket, WritePacket } from '@nestjs/microservices'
-import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../../common/shapes.js'
+import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../../common/shapes.ts'
 
 /** Topic prefixes, each followed by a handler's pattern. */
 export const MESSAGE_PREFIX = 'message '

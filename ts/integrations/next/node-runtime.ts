@@ -1,17 +1,17 @@
 import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { cache } from '../../cache/index.js'
-import { exitIfMisconfigured, tagsOfProcess } from '../../cache/next/static.js'
-import { type NextUseCacheHandler, nextUseCacheHandler } from '../../cache/next/use-cache.js'
-import { Cluster } from '../../cluster.js'
-import { findInstallation, manifestOf } from '../../installation.js'
-import { processMember, runningMember, whenMemberStarted } from '../../lazy-cluster.js'
-import { configuresMember } from '../../options/environment.js'
+import { cache } from '../../cache/index.ts'
+import { exitIfMisconfigured, tagsOfProcess } from '../../cache/next/static.ts'
+import { type NextUseCacheHandler, nextUseCacheHandler } from '../../cache/next/use-cache.ts'
+import { Cluster } from '../../cluster.ts'
+import { findInstallation, manifestOf } from '../../installation.ts'
+import { processMember, runningMember, whenMemberStarted } from '../../lazy-cluster.ts'
+import { configuresMember } from '../../options/environment.ts'
 
-export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next/static.js'
-export { isNextBuild } from '../../first-use.js'
-export { importNames } from '../../installation.js'
+export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next/static.ts'
+export { isNextBuild } from '../../first-use.ts'
+export { importNames } from '../../installation.ts'
 
 /** Whether the build is found, and has no `instrumentation.js`. `next start DIRECTORY` has it elsewhere. */
 const lacksInstrumentation = (distDir: string): boolean =>

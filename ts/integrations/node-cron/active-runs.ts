@@ -1,8 +1,8 @@
-import { isRunning } from '../../addon/natives.js'
-import { BoundedMap } from '../../common/bounded.js'
-import { performance } from '../../common/timers.js'
-import { internalsOf, type JobScheduler } from '../../internals.js'
-import { pollUntil } from './poll.js'
+import { isRunning } from '../../addon/natives.ts'
+import { BoundedMap } from '../../common/bounded.ts'
+import { performance } from '../../common/timers.ts'
+import { internalsOf, type JobScheduler } from '../../internals.ts'
+import { pollUntil } from './poll.ts'
 
 /** Maximum number of runs that a shutdown waits for; older ones are forgotten. */
 const TRACKED_RUNS_MAX = 65_536

@@ -2,7 +2,7 @@ import type { ChildProcess } from 'node:child_process'
 // Import the whole module, because webpack replaces a `createRequire` that is imported by name.
 import Module from 'node:module'
 import cron, { type ScheduledTask } from 'node-cron'
-import { attempt } from '../../common/errors.js'
+import { attempt } from '../../common/errors.ts'
 
 /** Length of the timestamp suffix that node-cron appends to a task's name, including the colon. */
 const TIMESTAMP_LENGTH = ':2026-01-31T00:00:00.000Z'.length

@@ -1,4 +1,4 @@
-import { performance, sleep } from '../../common/timers.js'
+import { performance, sleep } from '../../common/timers.ts'
 
 /** The pause between two checks of a run's claim, lock or completion. */
 export const POLL_INTERVAL_MS = 20

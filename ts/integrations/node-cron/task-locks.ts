@@ -1,10 +1,10 @@
-import { codeOf } from '../../common/errors.js'
-import { reasonOf } from '../../common/reasons.js'
-import { performance, sleep } from '../../common/timers.js'
-import type { Held } from '../../coordination/lock.js'
-import type { Namespace } from '../../namespace.js'
-import { taskNameOf } from './background-runs.js'
-import { POLL_INTERVAL_MS } from './poll.js'
+import { codeOf } from '../../common/errors.ts'
+import { reasonOf } from '../../common/reasons.ts'
+import { performance, sleep } from '../../common/timers.ts'
+import type { Held } from '../../coordination/lock.ts'
+import type { Namespace } from '../../namespace.ts'
+import { taskNameOf } from './background-runs.ts'
+import { POLL_INTERVAL_MS } from './poll.ts'
 
 /** The locks with which `noOverlap` keeps the runs of one task apart. */
 export class TaskLocks {

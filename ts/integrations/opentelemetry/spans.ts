@@ -14,9 +14,9 @@ import {
   TraceFlags,
   trace,
 } from '@opentelemetry/api'
-import { type Carrier, decodeCarrier } from '../../common/carrier.js'
-import { attempt } from '../../common/errors.js'
-import type { Operation, Scope, Tracer } from '../../common/tracing.js'
+import { type Carrier, decodeCarrier } from '../../common/carrier.ts'
+import { attempt } from '../../common/errors.ts'
+import type { Operation, Scope, Tracer } from '../../common/tracing.ts'
 
 type Template = (topic: string, namespace: string | undefined) => string | undefined
 

@@ -1,4 +1,4 @@
-import type { LimitReached } from '../../common/reached-limits.js'
+import type { LimitReached } from '../../common/reached-limits.ts'
 
 /**
  * Maximum number of publishers whose sequence numbers an event ID lists. Only the most recent publishers are

@@ -1,8 +1,8 @@
-import type { ClusterSource } from '../../any-cluster.js'
-import { argument, callable, knownOptions } from '../../common/check.js'
-import { FirstUse } from '../../first-use.js'
-import { numberOrDefault } from '../common/host-number.js'
-import { type EventLog, eventLogOf } from './event-log.js'
+import type { ClusterSource } from '../../any-cluster.ts'
+import { argument, callable, knownOptions } from '../../common/check.ts'
+import { FirstUse } from '../../first-use.ts'
+import { numberOrDefault } from '../common/host-number.ts'
+import { type EventLog, eventLogOf } from './event-log.ts'
 
 /** Options of {@link HearsayEvents}. */
 export interface EventsOptions {

@@ -1,4 +1,4 @@
-import { isCount, isNumber, isString, tupleOf } from '../../common/shapes.js'
+import { isCount, isNumber, isString, tupleOf } from '../../common/shapes.ts'
 
 /** Identifies an event, and says when it was published, by `performance.now()`. */
 export interface EventMark {

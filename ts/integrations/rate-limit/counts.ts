@@ -1,5 +1,5 @@
-import { performance } from '../../common/timers.js'
-import { LimiterTable, type RateLimitWindow } from './limiter-table.js'
+import { performance } from '../../common/timers.ts'
+import { LimiterTable, type RateLimitWindow } from './limiter-table.ts'
 
 /**
  * An operation on a key's count:

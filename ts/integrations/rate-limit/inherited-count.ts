@@ -1,4 +1,4 @@
-import { type Count, type CounterOp, type CountRequest, mergeKnown } from './counts.js'
+import { type Count, type CounterOp, type CountRequest, mergeKnown } from './counts.ts'
 
 /** The count of a key's former owner. The requests that have waited for it use it one after the other. */
 export class InheritedCount {

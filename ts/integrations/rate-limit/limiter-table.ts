@@ -1,5 +1,5 @@
-import { BoundedMap } from '../../common/bounded.js'
-import { performance } from '../../common/timers.js'
+import { BoundedMap } from '../../common/bounded.ts'
+import { performance } from '../../common/timers.ts'
 
 /**
  * How many entries are checked for expiry at each insertion. With four, at most a quarter of the table is

@@ -1,7 +1,7 @@
-import { knownOptions, wrong } from '../../common/check.js'
-import { HearsayError } from '../../common/errors.js'
-import { TTL_MAX_MS } from '../../common/ttl.js'
-import { hostNumber, numberOrDefault, optionalTimeoutMs } from '../common/host-number.js'
+import { knownOptions, wrong } from '../../common/check.ts'
+import { HearsayError } from '../../common/errors.ts'
+import { TTL_MAX_MS } from '../../common/ttl.ts'
+import { hostNumber, numberOrDefault, optionalTimeoutMs } from '../common/host-number.ts'
 
 /** Options of the rate limit stores. */
 export interface RateLimitOptions {

@@ -1,9 +1,9 @@
-import type { AnyCluster } from '../../any-cluster.js'
-import { attempt } from '../../common/errors.js'
-import { isLive } from '../../common/member.js'
-import type { Responsiveness } from '../../common/responsiveness.js'
-import { performance } from '../../common/timers.js'
-import type { ClusterRing } from '../../coordination/ring/index.js'
+import type { AnyCluster } from '../../any-cluster.ts'
+import { attempt } from '../../common/errors.ts'
+import { isLive } from '../../common/member.ts'
+import type { Responsiveness } from '../../common/responsiveness.ts'
+import { performance } from '../../common/timers.ts'
+import type { ClusterRing } from '../../coordination/ring/index.ts'
 
 /**
  * Maximum number of members on the hash ring that are tried as a key's owner. Members that are known to run

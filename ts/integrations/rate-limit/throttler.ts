@@ -1,7 +1,7 @@
-import type { ClusterSource } from '../../any-cluster.js'
-import { checkVersion } from '../../common/supported.js'
-import { type Counting, countingOn } from './counters.js'
-import { checkOptions, limitOf, type RateLimitOptions, windowMsOf } from './options.js'
+import type { ClusterSource } from '../../any-cluster.ts'
+import { checkVersion } from '../../common/supported.ts'
+import { type Counting, countingOn } from './counters.ts'
+import { checkOptions, limitOf, type RateLimitOptions, windowMsOf } from './options.ts'
 
 /** The result that `@nestjs/throttler` receives for each request. Durations are in seconds. */
 export interface ThrottlerRecord {

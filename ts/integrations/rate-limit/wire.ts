@@ -1,7 +1,7 @@
 // Encodes and validates the messages that rate limiters exchange.
-import { HearsayError } from '../../common/errors.js'
-import { isBoolean, isCount as isRevision, optional, recordOf, type Shape } from '../../common/shapes.js'
-import type { Count, CountRequest, OverLimitPolicy } from './counts.js'
+import { HearsayError } from '../../common/errors.ts'
+import { isBoolean, isCount as isRevision, optional, recordOf, type Shape } from '../../common/shapes.ts'
+import type { Count, CountRequest, OverLimitPolicy } from './counts.ts'
 
 /** Limiter names are truncated to this length. */
 export const LIMITER_NAME_LENGTH_MAX = 128

@@ -9,28 +9,28 @@ import {
   type Room,
   type Session,
 } from 'socket.io-adapter'
-import { codeOf } from '../../common/errors.js'
-import { classifyFailure } from '../../common/peer-failure.js'
-import { after, performance, setImmediate, sleep } from '../../common/timers.js'
-import type { FirstUse } from '../../first-use.js'
-import { isTooLarge } from '../common/parts.js'
-import type { OnStop } from '../common/stop.js'
-import { isServing, matchesRegExpParent } from './adoption.js'
-import { Channel } from './channel.js'
-import type { Hub } from './hub.js'
-import { LocalClients, type LocalSocket } from './local-clients.js'
-import { type AdapterSettings, keepMsOf, type StateRecoveryOptions } from './options.js'
-import { Outbox } from './outbox.js'
-import type { ServerSocket } from './recovery/connections.js'
-import type { ReplayablePacket } from './recovery/packet-log.js'
-import type { RecoveryHost } from './recovery/peers.js'
-import { Recovery } from './recovery/recovery.js'
-import { followSockets } from './recovery/sockets.js'
-import { parseResumeRequest } from './recovery/wire.js'
-import type { HubAdapter } from './registry.js'
-import { ServerRequests } from './requests.js'
-import { sendResponse } from './responses.js'
-import { type RemoteServer, RemoteServers } from './servers.js'
+import { codeOf } from '../../common/errors.ts'
+import { classifyFailure } from '../../common/peer-failure.ts'
+import { after, performance, setImmediate, sleep } from '../../common/timers.ts'
+import type { FirstUse } from '../../first-use.ts'
+import { isTooLarge } from '../common/parts.ts'
+import type { OnStop } from '../common/stop.ts'
+import { isServing, matchesRegExpParent } from './adoption.ts'
+import { Channel } from './channel.ts'
+import type { Hub } from './hub.ts'
+import { LocalClients, type LocalSocket } from './local-clients.ts'
+import { type AdapterSettings, keepMsOf, type StateRecoveryOptions } from './options.ts'
+import { Outbox } from './outbox.ts'
+import type { ServerSocket } from './recovery/connections.ts'
+import type { ReplayablePacket } from './recovery/packet-log.ts'
+import type { RecoveryHost } from './recovery/peers.ts'
+import { Recovery } from './recovery/recovery.ts'
+import { followSockets } from './recovery/sockets.ts'
+import { parseResumeRequest } from './recovery/wire.ts'
+import type { HubAdapter } from './registry.ts'
+import { ServerRequests } from './requests.ts'
+import { sendResponse } from './responses.ts'
+import { type RemoteServer, RemoteServers } from './servers.ts'
 import {
   type AdapterMessage,
   type AddressedResponse,
@@ -40,7 +40,7 @@ import {
   type ServerStatus,
   toWireOptions,
   type WireOptions,
-} from './wire.js'
+} from './wire.ts'
 
 /** How often a closing adapter checks whether its requests have been answered. */
 const DRAIN_CHECK_INTERVAL_MS = 5

@@ -1,9 +1,9 @@
-import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
-import { isString, listOf } from '../../common/shapes.js'
-import { performance, setImmediate } from '../../common/timers.js'
-import type { Inbound } from '../../messages/inbound.js'
-import type { MemberLiveness } from './liveness.js'
-import type { AdapterRegistry } from './registry.js'
+import { classifyFailure, isUnanswered } from '../../common/peer-failure.ts'
+import { isString, listOf } from '../../common/shapes.ts'
+import { performance, setImmediate } from '../../common/timers.ts'
+import type { Inbound } from '../../messages/inbound.ts'
+import type { MemberLiveness } from './liveness.ts'
+import type { AdapterRegistry } from './registry.ts'
 
 /** Topic on which a closing server asks another to open dynamic namespaces, and to copy their history. */
 const ADOPT_TOPIC = 'adopt'

@@ -1,4 +1,4 @@
-import { after, afterPendingReads, type Timer } from '../../common/timers.js'
+import { after, afterPendingReads, type Timer } from '../../common/timers.ts'
 
 /** Callbacks for the responses to one request. */
 export interface ResponseHandlers {

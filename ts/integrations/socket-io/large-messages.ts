@@ -1,9 +1,9 @@
-import { attempt, HearsayError } from '../../common/errors.js'
-import { Semaphore } from '../../common/semaphore.js'
-import type { Shape } from '../../common/shapes.js'
-import type { Inbound } from '../../messages/inbound.js'
-import { isPart, isTooLarge, MESSAGE_BYTES_MAX, type Part, Reassembler, sendParts } from '../common/parts.js'
-import { values } from '../common/values.js'
+import { attempt, HearsayError } from '../../common/errors.ts'
+import { Semaphore } from '../../common/semaphore.ts'
+import type { Shape } from '../../common/shapes.ts'
+import type { Inbound } from '../../messages/inbound.ts'
+import { isPart, isTooLarge, MESSAGE_BYTES_MAX, type Part, Reassembler, sendParts } from '../common/parts.ts'
+import { values } from '../common/values.ts'
 
 /** Maximum number of large direct messages that wait for their turn. Further ones are not sent. */
 const QUEUED_MAX = 1_000

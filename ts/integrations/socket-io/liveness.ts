@@ -1,9 +1,9 @@
-import type { AnyCluster } from '../../any-cluster.js'
-import { attempt } from '../../common/errors.js'
-import { isLive, type Member } from '../../common/member.js'
-import type { Responsiveness } from '../../common/responsiveness.js'
-import { performance } from '../../common/timers.js'
-import { fallbacksOf, responsivenessOf } from '../../internals.js'
+import type { AnyCluster } from '../../any-cluster.ts'
+import { attempt } from '../../common/errors.ts'
+import { isLive, type Member } from '../../common/member.ts'
+import type { Responsiveness } from '../../common/responsiveness.ts'
+import { performance } from '../../common/timers.ts'
+import { fallbacksOf, responsivenessOf } from '../../internals.ts'
 
 /** A member that dies after a shorter suspicion has exited. After a longer one it may be partitioned. */
 const EXIT_SUSPICION_MAX_MS = 1_500

@@ -1,6 +1,6 @@
 import { Adapter, type BroadcastOptions, type Room } from 'socket.io-adapter'
-import { throwLater } from '../../common/errors.js'
-import { queueMicrotask } from '../../common/timers.js'
+import { throwLater } from '../../common/errors.ts'
+import { queueMicrotask } from '../../common/timers.ts'
 
 /**
  * Maximum number of commands that run inside each other's handlers. If each socket's handler repeats a command for

@@ -1,5 +1,5 @@
-import { boolean, knownOptions } from '../../common/check.js'
-import { numberOrDefault } from '../common/host-number.js'
+import { boolean, knownOptions } from '../../common/check.ts'
+import { numberOrDefault } from '../common/host-number.ts'
 
 /** Recovery waits for up to twice the timeout, which must fit in a timer. */
 const REQUESTS_TIMEOUT_MAX_MS = 1_000_000_000

@@ -1,10 +1,10 @@
-import { HearsayError, throwLater } from '../../common/errors.js'
-import type { FirstUse } from '../../first-use.js'
-import { isTooLarge } from '../common/parts.js'
-import { values } from '../common/values.js'
-import type { Discovery } from './announcer.js'
-import type { Hub } from './hub.js'
-import { encodeMessage } from './large-messages.js'
+import { HearsayError, throwLater } from '../../common/errors.ts'
+import type { FirstUse } from '../../first-use.ts'
+import { isTooLarge } from '../common/parts.ts'
+import { values } from '../common/values.ts'
+import type { Discovery } from './announcer.ts'
+import type { Hub } from './hub.ts'
+import { encodeMessage } from './large-messages.ts'
 
 /** Maximum number of waiting messages in one namespace. Further ones are not sent. */
 const WAITING_MAX = 100_000

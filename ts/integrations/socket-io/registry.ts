@@ -1,5 +1,5 @@
-import type { HubRecovery } from './recovery/hub.js'
-import type { AddressedResponse, Announcement } from './wire.js'
+import type { HubRecovery } from './recovery/hub.ts'
+import type { AddressedResponse, Announcement } from './wire.ts'
 
 /**
  * The methods that the hub calls on each adapter. An adapter serves one Socket.IO namespace on one server.

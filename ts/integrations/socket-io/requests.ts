@@ -1,11 +1,11 @@
 import { randomUUID } from 'node:crypto'
 import { MessageType } from 'socket.io-adapter'
-import { clearInterval, performance, setInterval } from '../../common/timers.js'
-import { PendingRequests, type ResponseHandlers } from './answers.js'
-import type { Hub } from './hub.js'
-import type { HubAdapter } from './registry.js'
-import type { RemoteServers } from './servers.js'
-import type { AddressedResponse } from './wire.js'
+import { clearInterval, performance, setInterval } from '../../common/timers.ts'
+import { PendingRequests, type ResponseHandlers } from './answers.ts'
+import type { Hub } from './hub.ts'
+import type { HubAdapter } from './registry.ts'
+import type { RemoteServers } from './servers.ts'
+import type { AddressedResponse } from './wire.ts'
 
 /** Interval between checks for unresponsive servers, while requests are pending. */
 const SERVER_CHECK_INTERVAL_MS = 1_000

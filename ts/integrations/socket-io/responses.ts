@@ -1,7 +1,7 @@
 import { MessageType } from 'socket.io-adapter'
-import type { Namespace } from '../../namespace.js'
-import type { DirectSender } from './large-messages.js'
-import { type AddressedResponse, isUnsendable, type SocketDetails } from './wire.js'
+import type { Namespace } from '../../namespace.ts'
+import type { DirectSender } from './large-messages.ts'
+import { type AddressedResponse, isUnsendable, type SocketDetails } from './wire.ts'
 
 /** Topic for responses to Socket.IO requests. */
 export const RESPONSES_TOPIC = 'answers'

@@ -1,11 +1,11 @@
-import { BoundedMap } from '../../common/bounded.js'
-import type { RoundTrips } from '../../common/round-trips.js'
-import { performance } from '../../common/timers.js'
-import type { Inbound } from '../../messages/inbound.js'
-import type { Namespace } from '../../namespace.js'
-import type { Part } from '../common/parts.js'
-import { topicOf } from '../common/topic.js'
-import { type AdapterMessage, isMessageOrPart } from './wire.js'
+import { BoundedMap } from '../../common/bounded.ts'
+import type { RoundTrips } from '../../common/round-trips.ts'
+import { performance } from '../../common/timers.ts'
+import type { Inbound } from '../../messages/inbound.ts'
+import type { Namespace } from '../../namespace.ts'
+import type { Part } from '../common/parts.ts'
+import { topicOf } from '../common/topic.ts'
+import { type AdapterMessage, isMessageOrPart } from './wire.ts'
 
 /**
  * Maximum number of rooms for which a packet is sent on each room's own topic. A packet for more rooms goes

@@ -1,8 +1,8 @@
-import { BoundedMap } from '../../common/bounded.js'
-import { performance } from '../../common/timers.js'
-import type { MemberLiveness } from './liveness.js'
-import type { RecoveryPeer } from './recovery/peers.js'
-import type { RoomInterest } from './wire.js'
+import { BoundedMap } from '../../common/bounded.ts'
+import { performance } from '../../common/timers.ts'
+import type { MemberLiveness } from './liveness.ts'
+import type { RecoveryPeer } from './recovery/peers.ts'
+import type { RoomInterest } from './wire.ts'
 
 /**
  * Maximum number of packet IDs remembered per sending server, to drop duplicates. A packet for several rooms

@@ -1,4 +1,4 @@
-import { nextTurn } from '../../common/timers.js'
+import { nextTurn } from '../../common/timers.ts'
 
 /** Lets callers continue one at a time, each in its own turn of the event loop. */
 export class EventLoopPacer {

@@ -4,7 +4,7 @@ import {
   type ClusterResponse,
   MessageType,
 } from 'socket.io-adapter'
-import { codeOf } from '../../common/errors.js'
+import { codeOf } from '../../common/errors.ts'
 import {
   either,
   isAnything,
@@ -19,9 +19,9 @@ import {
   recordOf,
   type Shape,
   tupleOf,
-} from '../../common/shapes.js'
-import { checkVersion } from '../../common/supported.js'
-import { isPart, isTooLarge, type Part } from '../common/parts.js'
+} from '../../common/shapes.ts'
+import { checkVersion } from '../../common/supported.ts'
+import { isPart, isTooLarge, type Part } from '../common/parts.ts'
 
 // This module is the first to use the exports of socket.io-adapter, which an unsupported version lacks.
 checkVersion('socket.io')

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { either, isString, recordOf, type Shape } from '../../common/shapes.js'
+import { either, isString, recordOf, type Shape } from '../../common/shapes.ts'
 
 /** How many leading characters of a long key are preserved, so that listing by prefix finds it. */
 const KEPT_PREFIX_LENGTH = 64

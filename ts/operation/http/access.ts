@@ -1,9 +1,9 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
-import type { AuditLog } from './audit.js'
-import { findProxyHeader, isCrossOrigin, isFormPost, isFromOtherSite } from './origin.js'
-import { HttpError } from './reply.js'
+import type { AuditLog } from './audit.ts'
+import { findProxyHeader, isCrossOrigin, isFormPost, isFromOtherSite } from './origin.ts'
+import { HttpError } from './reply.ts'
 
 /**
  * Access control for the HTTP API. One of `token`, `readToken` and `authorize` is required, except for

@@ -1,8 +1,8 @@
 import type { IncomingMessage } from 'node:http'
-import type { Log } from '../../common/log.js'
-import { performance } from '../../common/timers.js'
-import { internalsOf } from '../../internals.js'
-import { describeError } from './reply.js'
+import type { Log } from '../../common/log.ts'
+import { performance } from '../../common/timers.ts'
+import { internalsOf } from '../../internals.ts'
+import { describeError } from './reply.ts'
 
 /** Minimum interval between repeats of a log line that unauthenticated callers can trigger. */
 const THROTTLE_INTERVAL_MS = 60_000

@@ -1,5 +1,5 @@
 // The lines of a backup file: a header, the entries in key order, and a footer. Also the messages of a restore.
-import { attempt } from '../../common/errors.js'
+import { attempt } from '../../common/errors.ts'
 
 export const BACKUP_FORMAT = 'hearsay-backup'
 

@@ -1,14 +1,14 @@
 // Writes of many keys in one request, for imports and restores.
-import { isBacklogged } from '../../addon/written.js'
-import { argument, integer, object, text } from '../../common/check.js'
-import { encode } from '../../common/codec.js'
-import { callAddon, codeOf, HearsayError, messageOf } from '../../common/errors.js'
-import { withReason } from '../../common/reasons.js'
-import { TTL_MAX_MS } from '../../common/ttl.js'
-import { hostOf, type StateHost } from '../../state/state.js'
-import type { RouteCall } from './call.js'
-import { HttpError } from './reply.js'
-import { valueFromBody } from './values.js'
+import { isBacklogged } from '../../addon/written.ts'
+import { argument, integer, object, text } from '../../common/check.ts'
+import { encode } from '../../common/codec.ts'
+import { callAddon, codeOf, HearsayError, messageOf } from '../../common/errors.ts'
+import { withReason } from '../../common/reasons.ts'
+import { TTL_MAX_MS } from '../../common/ttl.ts'
+import { hostOf, type StateHost } from '../../state/state.ts'
+import type { RouteCall } from './call.ts'
+import { HttpError } from './reply.ts'
+import { valueFromBody } from './values.ts'
 
 /** Maximum entries in one request, because writing them blocks the event loop. */
 const BATCH_ENTRIES_MAX = 1_000

@@ -1,6 +1,6 @@
 // Rejects oversized request bodies before they are parsed, because parsing JSON takes up to forty times the
 // memory of its text.
-import { HearsayError } from '../../common/errors.js'
+import { HearsayError } from '../../common/errors.ts'
 
 /** Bytes that a request body may have in addition to its value, for example for the key and the TTL. */
 const BODY_OVERHEAD_BYTES = 64 << 10

@@ -1,8 +1,8 @@
 import type { ServerResponse } from 'node:http'
-import type { State } from '../../state/state.js'
-import type { OperatedCluster } from '../operated.js'
-import type { EventFeed } from './feed.js'
-import type { MountedRequest } from './reply.js'
+import type { State } from '../../state/state.ts'
+import type { OperatedCluster } from '../operated.ts'
+import type { EventFeed } from './feed.ts'
+import type { MountedRequest } from './reply.ts'
 
 /** The parsed HTTP request that a route's handler receives, with the cluster that it operates on. */
 export interface RouteCall {

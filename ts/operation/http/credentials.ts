@@ -1,7 +1,7 @@
 // Decides where the HTTP API needs a credential, and rejects options that provide none.
-import { HearsayError } from '../../common/errors.js'
-import { internalsOf, keyringOf } from '../../internals.js'
-import { type AccessOptions, isLoopbackHost, isUnprotected } from './access.js'
+import { HearsayError } from '../../common/errors.ts'
+import { internalsOf, keyringOf } from '../../internals.ts'
+import { type AccessOptions, isLoopbackHost, isUnprotected } from './access.ts'
 
 /** The minimum length of a required token, because nothing limits how fast a caller can guess. */
 export const TOKEN_LENGTH_MIN = 16

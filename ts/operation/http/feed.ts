@@ -1,22 +1,22 @@
-import { attempt } from '../../common/errors.js'
-import type { LogLine } from '../../common/log.js'
-import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
-import type { ClusterRing } from '../../coordination/ring/index.js'
-import { internalsOf, limitReporterOf } from '../../internals.js'
-import type { ClusterEvent } from '../../members/events.js'
-import { styleOf } from '../../options/gossip.js'
-import type { OperatedCluster } from '../operated.js'
+import { attempt } from '../../common/errors.ts'
+import type { LogLine } from '../../common/log.ts'
+import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.ts'
+import type { ClusterRing } from '../../coordination/ring/index.ts'
+import { internalsOf, limitReporterOf } from '../../internals.ts'
+import type { ClusterEvent } from '../../members/events.ts'
+import { styleOf } from '../../options/gossip.ts'
+import type { OperatedCluster } from '../operated.ts'
 import {
   queryNativeThreads,
   queryResponsiveMembers,
   type SilentMember,
   toSilentMember,
-} from '../operator/query.js'
-import { REPORTED_LOCKS_MAX } from '../operator/report.js'
-import { rankedHealth } from './health.js'
-import { describeMembers } from './members.js'
-import { type EventStream, HttpError } from './reply.js'
-import { errorToJson } from './values.js'
+} from '../operator/query.ts'
+import { REPORTED_LOCKS_MAX } from '../operator/report.ts'
+import { rankedHealth } from './health.ts'
+import { describeMembers } from './members.ts'
+import { type EventStream, HttpError } from './reply.ts'
+import { errorToJson } from './values.ts'
 
 /** Maximum concurrent clients of one member's event stream. */
 const CLIENTS_MAX = 100

@@ -1,10 +1,10 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { ClusterEvent } from '../../members/events.js'
-import type { OperatedCluster } from '../operated.js'
-import { valueBytesMaxOf } from '../value-limit.js'
-import { Access, type AccessOptions, type Credential, isMutatingRequest } from './access.js'
-import { AuditLog } from './audit.js'
-import { EventFeed } from './feed.js'
+import type { ClusterEvent } from '../../members/events.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { valueBytesMaxOf } from '../value-limit.ts'
+import { Access, type AccessOptions, type Credential, isMutatingRequest } from './access.ts'
+import { AuditLog } from './audit.ts'
+import { EventFeed } from './feed.ts'
 import {
   HttpError,
   type JsonBody,
@@ -13,10 +13,10 @@ import {
   sendError,
   sendJson,
   unknownPathError,
-} from './reply.js'
-import { routes, stateRoutes } from './routes.js'
-import { exposedState } from './state.js'
-import { rejectInexactNumbers, rejectLargeNumbers, rejectUnknownNames } from './values.js'
+} from './reply.ts'
+import { routes, stateRoutes } from './routes.ts'
+import { exposedState } from './state.ts'
+import { rejectInexactNumbers, rejectLargeNumbers, rejectUnknownNames } from './values.ts'
 
 /** Options of `cluster.requestHandler`. */
 export interface HandlerOptions extends AccessOptions {

@@ -1,5 +1,5 @@
-import type { Health, Problem, ProblemCode } from '../../health/health.js'
-import type { OperatedCluster } from '../operated.js'
+import type { Health, Problem, ProblemCode } from '../../health/health.ts'
+import type { OperatedCluster } from '../operated.ts'
 
 /** The problems that stop a member or the locks, or endanger data, worst first. */
 const CRITICAL: readonly ProblemCode[] = [

@@ -1,9 +1,9 @@
-import { show } from '../../common/check.js'
-import { describeJob } from '../operator/job-keys.js'
-import type { JobDetails } from '../operator/work-types.js'
-import type { RouteCall } from './call.js'
-import { HttpError } from './reply.js'
-import { parseTimeout } from './values.js'
+import { show } from '../../common/check.ts'
+import { describeJob } from '../operator/job-keys.ts'
+import type { JobDetails } from '../operator/work-types.ts'
+import type { RouteCall } from './call.ts'
+import { HttpError } from './reply.ts'
+import { parseTimeout } from './values.ts'
 
 /** Answers `/v1/jobs/NAME`. */
 export async function getJob({ cluster, query, rest: name }: RouteCall): Promise<JobDetails> {

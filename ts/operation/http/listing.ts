@@ -1,10 +1,10 @@
 // Lists and counts state keys without blocking the event loop or copying the whole state.
-import { nativeOf } from '../../addon/natives.js'
-import { readKeys } from '../../addon/packed.js'
-import { HearsayError } from '../../common/errors.js'
-import { nextTurn, performance } from '../../common/timers.js'
-import { SPACES } from '../../state/watchers.js'
-import type { OperatedCluster } from '../operated.js'
+import { nativeOf } from '../../addon/natives.ts'
+import { readKeys } from '../../addon/packed.ts'
+import { HearsayError } from '../../common/errors.ts'
+import { nextTurn, performance } from '../../common/timers.ts'
+import { SPACES } from '../../state/watchers.ts'
+import type { OperatedCluster } from '../operated.ts'
 
 /** How long a scan runs before it yields to the event loop. */
 const TIME_SLICE_MS = 5

@@ -1,7 +1,7 @@
-import type { Member } from '../../common/member.js'
-import type { Health } from '../../health/health.js'
-import { responsivenessOf } from '../../internals.js'
-import type { OperatedCluster } from '../operated.js'
+import type { Member } from '../../common/member.ts'
+import type { Health } from '../../health/health.ts'
+import { responsivenessOf } from '../../internals.ts'
+import type { OperatedCluster } from '../operated.ts'
 
 /** Maximum dead members that `health()` reports by name. A list of this length may be incomplete. */
 const REPORTED_DEAD_MEMBERS_MAX = 64

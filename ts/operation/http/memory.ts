@@ -1,14 +1,14 @@
 // The endpoint that shows what takes the memory of a member.
-import { nativeOf } from '../../addon/natives.js'
-import { callAddon } from '../../common/errors.js'
-import { nextTurn, performance } from '../../common/timers.js'
-import type { NativeUsage, ScannedUsage } from '../../native.js'
-import { exposedBy } from '../../state/exposed.js'
-import { hostOf } from '../../state/state.js'
-import { SPACES } from '../../state/watchers.js'
-import type { RouteCall } from './call.js'
-import { HttpError } from './reply.js'
-import { parseIntegerParameter } from './values.js'
+import { nativeOf } from '../../addon/natives.ts'
+import { callAddon } from '../../common/errors.ts'
+import { nextTurn, performance } from '../../common/timers.ts'
+import type { NativeUsage, ScannedUsage } from '../../native.ts'
+import { exposedBy } from '../../state/exposed.ts'
+import { hostOf } from '../../state/state.ts'
+import { SPACES } from '../../state/watchers.ts'
+import type { RouteCall } from './call.ts'
+import { HttpError } from './reply.ts'
+import { parseIntegerParameter } from './values.ts'
 
 /** How long a scan runs before it yields to the event loop. */
 const TIME_SLICE_MS = 2

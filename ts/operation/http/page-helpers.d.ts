@@ -1,5 +1,5 @@
 // Declares what `page-work.js` uses of the script in page.html. In the page, both share one global scope.
-import type { JobSummary, RosterSummary } from '../operator/work-types.js'
+import type { JobSummary, RosterSummary } from '../operator/work-types.ts'
 
 /** A cell of a table. */
 export type Cell = string | { text: string; class?: string }

@@ -1,7 +1,7 @@
 // The live page's cards of jobs and rosters. The page includes this file as a classic script, without its import.
 import { $, draw, element, fill, names, note, opener, read, set, short, state } from './page-helpers.js'
 
-/** @import { JobDetails, JobKey, JobName, JobSummary, RosterSummary, SharingMember } from '../operator/work-types.js' */
+/** @import { JobDetails, JobKey, JobName, JobSummary, RosterSummary, SharingMember } from '../operator/work-types.ts' */
 /** @import { Cell } from './page-helpers.js' */
 
 /**

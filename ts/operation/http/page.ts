@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http'
-import { pageHeaders } from './page-headers.js'
-import { pageSource } from './page-source.js'
-import { sendText } from './reply.js'
+import { pageHeaders } from './page-headers.ts'
+import { pageSource } from './page-source.ts'
+import { sendText } from './reply.ts'
 
 interface Page {
   readonly html: Buffer

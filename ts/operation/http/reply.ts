@@ -1,9 +1,9 @@
 import { isAscii } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { codeOf, messageOf } from '../../common/errors.js'
-import { type HttpReason, reasonOf, withReason } from '../../common/reasons.js'
-import { clearInterval, queueMicrotask, setInterval, setTimeout } from '../../common/timers.js'
-import { bodyBytesMax, bodyTooLargeError, hasTooManyElements } from './body-limit.js'
+import { codeOf, messageOf } from '../../common/errors.ts'
+import { type HttpReason, reasonOf, withReason } from '../../common/reasons.ts'
+import { clearInterval, queueMicrotask, setInterval, setTimeout } from '../../common/timers.ts'
+import { bodyBytesMax, bodyTooLargeError, hasTooManyElements } from './body-limit.ts'
 
 /** Maximum bytes of a request body: enough for the largest `limits.valueBytesMax`, in JSON as base64. */
 const BODY_BYTES_MAX = 24 << 20

@@ -1,12 +1,12 @@
 // Confirms that restored entries have reached the other members and their disks.
 
-import { callAddon } from '../../common/errors.js'
-import { isAlone } from '../../common/member.js'
-import type { StateHost } from '../../state/state.js'
-import type { OperatedCluster } from '../operated.js'
-import { FLUSH_TIMEOUT_MS } from '../operator/flush.js'
-import { queryAllMembers } from '../operator/query.js'
-import type { RestoreAnswer } from './backup-format.js'
+import { callAddon } from '../../common/errors.ts'
+import { isAlone } from '../../common/member.ts'
+import type { StateHost } from '../../state/state.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { FLUSH_TIMEOUT_MS } from '../operator/flush.ts'
+import { queryAllMembers } from '../operator/query.ts'
+import type { RestoreAnswer } from './backup-format.ts'
 
 /** A restore uses only a small part of the member's capacity for `spread`, in keys and in acknowledgements. */
 const AWAITED_KEYS_MAX = 256

@@ -4,13 +4,13 @@
 // The restoring member may be an agent that has not loaded these features, and users choose most of their
 // namespaces. Their entries are therefore recognized by key and value.
 import { randomBytes } from 'node:crypto'
-import { CounterTotal, FLOOR_KEY, PERIOD_MS } from '../../common/counter-layout.js'
-import { attempt } from '../../common/errors.js'
-import { isNumber, isRecord, isString, listOf, recordOf } from '../../common/shapes.js'
-import { epochMs } from '../../common/timers.js'
-import { isRosterRecord } from '../../coordination/roster/record.js'
-import { ROSTERS_NAMESPACE } from '../../coordination/roster/rosters.js'
-import { type CounterEntry, parseStored, type RestoreResult } from './backup-format.js'
+import { CounterTotal, FLOOR_KEY, PERIOD_MS } from '../../common/counter-layout.ts'
+import { attempt } from '../../common/errors.ts'
+import { isNumber, isRecord, isString, listOf, recordOf } from '../../common/shapes.ts'
+import { epochMs } from '../../common/timers.ts'
+import { isRosterRecord } from '../../coordination/roster/record.ts'
+import { ROSTERS_NAMESPACE } from '../../coordination/roster/rosters.ts'
+import { type CounterEntry, parseStored, type RestoreResult } from './backup-format.ts'
 
 /** Expiry times that are this close count as equal, because each restore rounds them. */
 const EXPIRY_TOLERANCE_MS = 1_000

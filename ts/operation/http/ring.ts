@@ -1,10 +1,10 @@
-import { show } from '../../common/check.js'
-import type { ClusterRing } from '../../coordination/ring/index.js'
-import type { Roster, RosterMember } from '../../coordination/roster/index.js'
-import { rostersOf } from '../../coordination/roster/rosters.js'
-import type { RouteCall } from './call.js'
-import { HttpError } from './reply.js'
-import { parseFlagParameter, parseIntegerParameter, parseTagParameters } from './values.js'
+import { show } from '../../common/check.ts'
+import type { ClusterRing } from '../../coordination/ring/index.ts'
+import type { Roster, RosterMember } from '../../coordination/roster/index.ts'
+import { rostersOf } from '../../coordination/roster/rosters.ts'
+import type { RouteCall } from './call.ts'
+import { HttpError } from './reply.ts'
+import { parseFlagParameter, parseIntegerParameter, parseTagParameters } from './values.ts'
 
 /** The query parameters that hold the options of a ring. */
 export const RING_PARAMETERS: readonly string[] = ['virtualNodes', 'weightTag', 'zoneAware', 'tag']

@@ -1,33 +1,33 @@
-import { distance, show } from '../../common/check.js'
-import { attempt, HearsayError } from '../../common/errors.js'
-import type { Liveness } from '../../common/member.js'
-import { version } from '../../common/version.js'
-import type { WaitOptions } from '../../common/wait.js'
-import { forceLeaveWarning } from '../../health/force-leave.js'
-import { internalsOf } from '../../internals.js'
-import type { SeedFailed } from '../../members/events.js'
-import type { Answer } from '../../messages/replies.js'
-import { isOperatorTopic } from '../../messages/topic.js'
-import { keys } from '../../options/check.js'
-import { PROMETHEUS_CONTENT_TYPE } from '../metrics/text.js'
-import type { OperatedCluster } from '../operated.js'
-import { listJobs } from '../operator/jobs.js'
-import { isKeyId, keyId } from '../operator/key-id.js'
-import { queryLocks } from '../operator/query.js'
-import { listRosters } from '../operator/rosters.js'
-import { changeKeys, listKeys } from '../operator/rotation.js'
-import { backup } from './backup.js'
-import { importKeys } from './batch.js'
-import type { RouteCall } from './call.js'
-import { rankedHealth } from './health.js'
-import { getJob } from './jobs.js'
-import { describeMembers } from './members.js'
-import { describeMemory } from './memory.js'
-import { sendPage } from './page.js'
-import { EventStream, HttpError, sendText } from './reply.js'
-import { restore } from './restore.js'
-import { changeRoster, getRingOwners, getRingShares, getRoster, RING_PARAMETERS } from './ring.js'
-import { listSlowCalls } from './slow-calls.js'
+import { distance, show } from '../../common/check.ts'
+import { attempt, HearsayError } from '../../common/errors.ts'
+import type { Liveness } from '../../common/member.ts'
+import { version } from '../../common/version.ts'
+import type { WaitOptions } from '../../common/wait.ts'
+import { forceLeaveWarning } from '../../health/force-leave.ts'
+import { internalsOf } from '../../internals.ts'
+import type { SeedFailed } from '../../members/events.ts'
+import type { Answer } from '../../messages/replies.ts'
+import { isOperatorTopic } from '../../messages/topic.ts'
+import { keys } from '../../options/check.ts'
+import { PROMETHEUS_CONTENT_TYPE } from '../metrics/text.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { listJobs } from '../operator/jobs.ts'
+import { isKeyId, keyId } from '../operator/key-id.ts'
+import { queryLocks } from '../operator/query.ts'
+import { listRosters } from '../operator/rosters.ts'
+import { changeKeys, listKeys } from '../operator/rotation.ts'
+import { backup } from './backup.ts'
+import { importKeys } from './batch.ts'
+import type { RouteCall } from './call.ts'
+import { rankedHealth } from './health.ts'
+import { getJob } from './jobs.ts'
+import { describeMembers } from './members.ts'
+import { describeMemory } from './memory.ts'
+import { sendPage } from './page.ts'
+import { EventStream, HttpError, sendText } from './reply.ts'
+import { restore } from './restore.ts'
+import { changeRoster, getRingOwners, getRingShares, getRoster, RING_PARAMETERS } from './ring.ts'
+import { listSlowCalls } from './slow-calls.ts'
 import {
   deleteKey,
   getKey,
@@ -37,8 +37,8 @@ import {
   setDefault,
   setKey,
   watchKeys,
-} from './state.js'
-import { followTopic, listBusiestTopics } from './topics.js'
+} from './state.ts'
+import { followTopic, listBusiestTopics } from './topics.ts'
 import {
   errorToJson,
   parseFlagParameter,
@@ -48,7 +48,7 @@ import {
   rejectUnknownNames,
   valueFromBody,
   valueToJson,
-} from './values.js'
+} from './values.ts'
 
 interface Route {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'

@@ -1,11 +1,11 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { boolean, type Check, callable, integer, object, wrong } from '../../common/check.js'
-import { HearsayError, messageOf } from '../../common/errors.js'
-import type { OperatedCluster } from '../operated.js'
-import { checkHandlerCredentials, checkServerCredentials } from './credentials.js'
-import { type HandlerOptions, HttpHandler, type RequestHandler } from './handler.js'
+import { boolean, type Check, callable, integer, object, wrong } from '../../common/check.ts'
+import { HearsayError, messageOf } from '../../common/errors.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { checkHandlerCredentials, checkServerCredentials } from './credentials.ts'
+import { type HandlerOptions, HttpHandler, type RequestHandler } from './handler.ts'
 
 /** Options of `cluster.listen`. */
 export interface ListenOptions extends HandlerOptions {

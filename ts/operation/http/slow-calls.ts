@@ -1,9 +1,9 @@
 // The endpoint that lists the slow calls of all members.
-import { exposedBy } from '../../state/exposed.js'
-import { SLOW_CALL_MS, type SlowCall } from '../../state/slow-calls.js'
-import { collectAnswers, type SilentMember } from '../operator/query.js'
-import type { RouteCall } from './call.js'
-import { parseIntegerParameter, parseTimeout } from './values.js'
+import { exposedBy } from '../../state/exposed.ts'
+import { SLOW_CALL_MS, type SlowCall } from '../../state/slow-calls.ts'
+import { collectAnswers, type SilentMember } from '../operator/query.ts'
+import type { RouteCall } from './call.ts'
+import { parseIntegerParameter, parseTimeout } from './values.ts'
 
 /** Upper limit of the query parameter `limit`. */
 const LISTED_MAX = 1_000

@@ -1,21 +1,21 @@
 // The endpoints for the shared state, exposed namespaces and exposed counters.
 
 import { isDeepStrictEqual } from 'node:util'
-import { isJsonCodec } from '../../common/codec.js'
-import { attempt, HearsayError } from '../../common/errors.js'
-import { exposedBy } from '../../state/exposed.js'
-import { hostOf, type State, type WriteOptions } from '../../state/state.js'
-import type { OperatedCluster } from '../operated.js'
-import type { RouteCall } from './call.js'
-import { countKeys, keysAfter } from './listing.js'
-import { EventStream, HttpError } from './reply.js'
+import { isJsonCodec } from '../../common/codec.ts'
+import { attempt, HearsayError } from '../../common/errors.ts'
+import { exposedBy } from '../../state/exposed.ts'
+import { hostOf, type State, type WriteOptions } from '../../state/state.ts'
+import type { OperatedCluster } from '../operated.ts'
+import type { RouteCall } from './call.ts'
+import { countKeys, keysAfter } from './listing.ts'
+import { EventStream, HttpError } from './reply.ts'
 import {
   errorToJson,
   parseFlagParameter,
   parseIntegerParameter,
   valueFromBody,
   valueToJson,
-} from './values.js'
+} from './values.ts'
 
 /** Maximum keys in one response. */
 const PAGE_KEYS_MAX = 10_000

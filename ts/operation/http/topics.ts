@@ -1,10 +1,10 @@
 // The endpoints that list the busiest topics of the cluster, and follow a topic.
 import { randomUUID } from 'node:crypto'
-import { fromNative, HearsayError } from '../../common/errors.js'
-import { sleep } from '../../common/timers.js'
-import { exposedBy } from '../../state/exposed.js'
-import { BATCH_MESSAGES_MAX, FOLLOW_RENEWAL_MS, type FollowedBatch, followingOf } from '../operator/follow.js'
-import { collectAnswers, type SilentMember } from '../operator/query.js'
+import { fromNative, HearsayError } from '../../common/errors.ts'
+import { sleep } from '../../common/timers.ts'
+import { exposedBy } from '../../state/exposed.ts'
+import { BATCH_MESSAGES_MAX, FOLLOW_RENEWAL_MS, type FollowedBatch, followingOf } from '../operator/follow.ts'
+import { collectAnswers, type SilentMember } from '../operator/query.ts'
 import {
   abortOnDeparture,
   fullTopicName,
@@ -12,10 +12,10 @@ import {
   MEASUREMENT_MAX_MS,
   type TopicCounts,
   type TopicName,
-} from '../operator/topics.js'
-import type { RouteCall } from './call.js'
-import { EventStream, HttpError } from './reply.js'
-import { errorToJson, parseFlagParameter, parseIntegerParameter, parseTimeout } from './values.js'
+} from '../operator/topics.ts'
+import type { RouteCall } from './call.ts'
+import { EventStream, HttpError } from './reply.ts'
+import { errorToJson, parseFlagParameter, parseIntegerParameter, parseTimeout } from './values.ts'
 
 /** Maximum clients that follow a topic through one member. */
 const FOLLOWERS_MAX = 8

@@ -1,5 +1,5 @@
-import { findInexactNumber, findLargeNumber } from './numbers.js'
-import { HttpError } from './reply.js'
+import { findInexactNumber, findLargeNumber } from './numbers.ts'
+import { HttpError } from './reply.ts'
 
 /** A value in a JSON response. Binary values are sent as `base64`. */
 export type ResponseValue = { readonly value: unknown } | { readonly base64: string }

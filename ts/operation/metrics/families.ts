@@ -1,6 +1,6 @@
-import { GAUGES } from '../../addon/counters.js'
-import type { CacheMetrics } from '../../common/cache-metrics.js'
-import type { Metrics } from './metrics.js'
+import { GAUGES } from '../../addon/counters.ts'
+import type { CacheMetrics } from '../../common/cache-metrics.ts'
+import type { Metrics } from './metrics.ts'
 
 /** One value of a metric, with its labels. */
 export interface Sample {

@@ -1,6 +1,6 @@
-import { BUCKET_BOUNDS_SECONDS, type Series } from '../../common/latencies.js'
-import type { Telemetry } from '../../common/telemetry.js'
-import type { Family, Sample } from './families.js'
+import { BUCKET_BOUNDS_SECONDS, type Series } from '../../common/latencies.ts'
+import type { Telemetry } from '../../common/telemetry.ts'
+import type { Family, Sample } from './families.ts'
 
 /**
  * Describes how a latency histogram is exported. `of` is the field of `Telemetry` that holds the data, and

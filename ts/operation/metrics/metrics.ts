@@ -1,7 +1,7 @@
-import type { Counters } from '../../addon/counters.js'
-import type { CacheMetrics } from '../../common/cache-metrics.js'
-import type { LockMetrics } from '../../coordination/observer.js'
-import type { ProblemCode } from '../../health/health.js'
+import type { Counters } from '../../addon/counters.ts'
+import type { CacheMetrics } from '../../common/cache-metrics.ts'
+import type { LockMetrics } from '../../coordination/observer.ts'
+import type { ProblemCode } from '../../health/health.ts'
 
 /** A snapshot of counters and gauges, grouped by component. All values are finite numbers. */
 export interface Metrics extends LockMetrics {

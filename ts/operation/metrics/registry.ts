@@ -1,8 +1,8 @@
-import { knownOptions } from '../../common/check.js'
-import { codeOf, HearsayError } from '../../common/errors.js'
-import { perProcess } from '../../common/per-process.js'
-import { setImmediate } from '../../common/timers.js'
-import type { Aggregator, Family, Sample } from './families.js'
+import { knownOptions } from '../../common/check.ts'
+import { codeOf, HearsayError } from '../../common/errors.ts'
+import { perProcess } from '../../common/per-process.ts'
+import { setImmediate } from '../../common/timers.ts'
+import type { Aggregator, Family, Sample } from './families.ts'
 
 /** The part of a `Registry` of `@prometheus-io/client` or prom-client that hearsay needs. */
 export interface MetricRegistry {

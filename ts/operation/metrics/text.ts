@@ -1,4 +1,4 @@
-import type { Family } from './families.js'
+import type { Family } from './families.ts'
 
 /** Content type of {@link formatPrometheusText}. */
 export const PROMETHEUS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'

@@ -1,10 +1,10 @@
 // The metrics of jobs and rosters. They describe the whole cluster, as this member's replica shows it.
-import { attempt } from '../../common/errors.js'
-import type { OperatedCluster } from '../operated.js'
-import { listJobs } from '../operator/jobs.js'
-import { listRosters } from '../operator/rosters.js'
-import type { JobSummary, RosterSummary, SharingMember } from '../operator/work-types.js'
-import type { Family, Sample } from './families.js'
+import { attempt } from '../../common/errors.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { listJobs } from '../operator/jobs.ts'
+import { listRosters } from '../operator/rosters.ts'
+import type { JobSummary, RosterSummary, SharingMember } from '../operator/work-types.ts'
+import type { Family, Sample } from './families.ts'
 
 /** Maximum series of one family. Every member exports them, so Prometheus stores this many for each member. */
 const SERIES_MAX = 256

@@ -1,7 +1,7 @@
-import { expectMalformed } from '../../common/malformed.js'
-import type { MessageRouter } from '../../messages/router.js'
-import { INSPECT_TOPIC, OPERATOR_TOPIC } from '../../messages/topic.js'
-import type { OperatedCluster } from '../operated.js'
+import { expectMalformed } from '../../common/malformed.ts'
+import type { MessageRouter } from '../../messages/router.ts'
+import { INSPECT_TOPIC, OPERATOR_TOPIC } from '../../messages/topic.ts'
+import type { OperatedCluster } from '../operated.ts'
 
 /**
  * Registers the handlers that answer the command line and the live web page on this member: status reports,
@@ -14,7 +14,7 @@ export function serveOperators(
 ): void {
   expectMalformed(cluster)
   // Load the code now, because a deployment can remove its file while this process runs.
-  const loading = import('./serve.js')
+  const loading = import('./serve.ts')
   loading.catch(failed)
   for (const topic of [OPERATOR_TOPIC, INSPECT_TOPIC])
     router.respond(topic, async (request, { from }) => (await loading).answer(cluster, request, from))

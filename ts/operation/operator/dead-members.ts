@@ -1,4 +1,4 @@
-import type { OperatedCluster } from '../operated.js'
+import type { OperatedCluster } from '../operated.ts'
 
 /**
  * The names of dead members that no other member has replaced. They may be running on the other side of a

@@ -1,9 +1,9 @@
-import { nativeOf } from '../../addon/natives.js'
-import { callAddon, HearsayError } from '../../common/errors.js'
-import { performance, sleep } from '../../common/timers.js'
-import { internalsOf } from '../../internals.js'
-import type { OperatedCluster } from '../operated.js'
-import type { Answers } from './shapes.js'
+import { nativeOf } from '../../addon/natives.ts'
+import { callAddon, HearsayError } from '../../common/errors.ts'
+import { performance, sleep } from '../../common/timers.ts'
+import { internalsOf } from '../../internals.ts'
+import type { OperatedCluster } from '../operated.ts'
+import type { Answers } from './shapes.ts'
 
 /** How long a member has to receive the state and write it to disk at the end of a restore. */
 export const FLUSH_TIMEOUT_MS = 30_000

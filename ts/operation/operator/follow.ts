@@ -1,14 +1,14 @@
 // Follows a topic. Each member copies a bounded share of the messages that it sends, and passes them to the
 // follower in batches. The follower subscribes to nothing, so it never causes backpressure.
-import { decode, isJsonCodec } from '../../common/codec.js'
-import { attempt } from '../../common/errors.js'
-import { perProcess } from '../../common/per-process.js'
-import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
-import type { MessageKind } from '../../messages/taps.js'
-import { INSPECT_TOPIC, type Topic } from '../../messages/topic.js'
-import type { OperatedCluster } from '../operated.js'
-import { valueBytesMaxOf } from '../value-limit.js'
-import { addTap } from './topics.js'
+import { decode, isJsonCodec } from '../../common/codec.ts'
+import { attempt } from '../../common/errors.ts'
+import { perProcess } from '../../common/per-process.ts'
+import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.ts'
+import type { MessageKind } from '../../messages/taps.ts'
+import { INSPECT_TOPIC, type Topic } from '../../messages/topic.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { valueBytesMaxOf } from '../value-limit.ts'
+import { addTap } from './topics.ts'
 
 /** How often a follower repeats its request, which also reaches members that have joined. */
 export const FOLLOW_RENEWAL_MS = 2_000

@@ -1,10 +1,10 @@
 // Lists the keys of one job. The state names only the keys that have a leader, so the workers name the others.
-import { compareNaturally } from '../../common/natural-order.js'
-import type { JobCensus } from '../../coordination/lead-each/census.js'
-import type { OperatedCluster } from '../operated.js'
-import { findJob, summarizeJob } from './jobs.js'
-import { collectAnswers } from './query.js'
-import type { JobDetails, JobKey, JobName } from './work-types.js'
+import { compareNaturally } from '../../common/natural-order.ts'
+import type { JobCensus } from '../../coordination/lead-each/census.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { findJob, summarizeJob } from './jobs.ts'
+import { collectAnswers } from './query.ts'
+import type { JobDetails, JobKey, JobName } from './work-types.ts'
 
 /** Queries all members for the keys without a leader, because a former worker can still hold one. */
 async function queryUnassignedKeys(

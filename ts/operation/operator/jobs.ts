@@ -1,13 +1,13 @@
 // Describes the jobs of `leadEach` in this member's replica, for the live page, the command line and the metrics.
-import type { Member } from '../../common/member.js'
-import { compareNaturally } from '../../common/natural-order.js'
-import { type JobCensus, takeCensus } from '../../coordination/lead-each/census.js'
-import { WORKERS_NAMESPACE } from '../../coordination/lead-each/index.js'
-import { LEADERS_NAMESPACE } from '../../coordination/leaders.js'
-import { reservedStateOf } from '../../state/reserved.js'
-import type { OperatedCluster } from '../operated.js'
-import { unreplacedDeadMembers } from './dead-members.js'
-import type { JobName, JobSummary } from './work-types.js'
+import type { Member } from '../../common/member.ts'
+import { compareNaturally } from '../../common/natural-order.ts'
+import { type JobCensus, takeCensus } from '../../coordination/lead-each/census.ts'
+import { WORKERS_NAMESPACE } from '../../coordination/lead-each/index.ts'
+import { LEADERS_NAMESPACE } from '../../coordination/leaders.ts'
+import { reservedStateOf } from '../../state/reserved.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { unreplacedDeadMembers } from './dead-members.ts'
+import type { JobName, JobSummary } from './work-types.ts'
 
 /** The members for which `health()` reports `member-dead`. */
 function reportedDeadMembers(cluster: OperatedCluster): Member[] {

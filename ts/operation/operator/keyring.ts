@@ -1,4 +1,4 @@
-import { performance } from '../../common/timers.js'
+import { performance } from '../../common/timers.ts'
 
 /** Default of `broadcastRetentionMs`. */
 const DEFAULT_BROADCAST_RETENTION_MS = 60_000

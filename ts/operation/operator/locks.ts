@@ -1,14 +1,14 @@
 // Lists the holders of locks and the members that wait for them, also if their event loops are blocked.
-import { attempt } from '../../common/errors.js'
-import { splitLockName } from '../../common/lock-names.js'
-import { countMalformed } from '../../common/malformed.js'
-import { isCount, isNumber, isString, listOf, optional, recordOf } from '../../common/shapes.js'
-import { type HeldLock, LEAD_SPACE } from '../../coordination/lock.js'
-import { internalsOf, roundTripsOf } from '../../internals.js'
-import { connectionless } from '../../messages/connectionless.js'
-import { LOCKS_TOPIC } from '../../messages/topic.js'
-import type { OperatedCluster } from '../operated.js'
-import { valueBytesMaxOf } from '../value-limit.js'
+import { attempt } from '../../common/errors.ts'
+import { splitLockName } from '../../common/lock-names.ts'
+import { countMalformed } from '../../common/malformed.ts'
+import { isCount, isNumber, isString, listOf, optional, recordOf } from '../../common/shapes.ts'
+import { type HeldLock, LEAD_SPACE } from '../../coordination/lock.ts'
+import { internalsOf, roundTripsOf } from '../../internals.ts'
+import { connectionless } from '../../messages/connectionless.ts'
+import { LOCKS_TOPIC } from '../../messages/topic.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { valueBytesMaxOf } from '../value-limit.ts'
 
 /** Maximum held locks, and maximum waiting requests, in one member's answer. */
 export const LISTED_LOCKS_MAX = 1_000

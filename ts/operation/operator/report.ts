@@ -1,7 +1,7 @@
-import { version } from '../../common/version.js'
-import type { OperatedCluster } from '../operated.js'
-import { unreplacedDeadMembers } from './dead-members.js'
-import { type HeldLocks, heldLocks } from './locks.js'
+import { version } from '../../common/version.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { unreplacedDeadMembers } from './dead-members.ts'
+import { type HeldLocks, heldLocks } from './locks.ts'
 
 /**
  * A report lists the alive members only if there are at most this many. Suspect and dead members are always

@@ -1,15 +1,15 @@
 // Describes the rosters in this member's replica, for the live page, the command line and the metrics.
-import { attempt } from '../../common/errors.js'
-import { compareNaturally } from '../../common/natural-order.js'
-import { HashRing } from '../../coordination/ring/index.js'
-import { removalCommand } from '../../coordination/roster/command.js'
-import { isMissing, listRosterMembers } from '../../coordination/roster/members.js'
-import { isRosterRecord, type RosterEntry, type RosterRecord } from '../../coordination/roster/record.js'
-import { ROSTERS_NAMESPACE } from '../../coordination/roster/rosters.js'
-import type { RosterMember } from '../../coordination/roster/types.js'
-import { reservedStateOf } from '../../state/reserved.js'
-import type { OperatedCluster } from '../operated.js'
-import type { RosterSummary } from './work-types.js'
+import { attempt } from '../../common/errors.ts'
+import { compareNaturally } from '../../common/natural-order.ts'
+import { HashRing } from '../../coordination/ring/index.ts'
+import { removalCommand } from '../../coordination/roster/command.ts'
+import { isMissing, listRosterMembers } from '../../coordination/roster/members.ts'
+import { isRosterRecord, type RosterEntry, type RosterRecord } from '../../coordination/roster/record.ts'
+import { ROSTERS_NAMESPACE } from '../../coordination/roster/rosters.ts'
+import type { RosterMember } from '../../coordination/roster/types.ts'
+import { reservedStateOf } from '../../state/reserved.ts'
+import type { OperatedCluster } from '../operated.ts'
+import type { RosterSummary } from './work-types.ts'
 
 interface Shares {
   readonly version: number

@@ -1,12 +1,12 @@
-import { HearsayError } from '../../common/errors.js'
-import { keyringOf } from '../../internals.js'
-import { OPERATOR_TOPIC } from '../../messages/topic.js'
-import type { OperatedCluster } from '../operated.js'
-import { unreplacedDeadMembers } from './dead-members.js'
-import { installProof, keyId } from './key-id.js'
-import { queryAllMembers } from './query.js'
-import { installKey } from './serve.js'
-import type { OperatorRequest } from './shapes.js'
+import { HearsayError } from '../../common/errors.ts'
+import { keyringOf } from '../../internals.ts'
+import { OPERATOR_TOPIC } from '../../messages/topic.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { unreplacedDeadMembers } from './dead-members.ts'
+import { installProof, keyId } from './key-id.ts'
+import { queryAllMembers } from './query.ts'
+import { installKey } from './serve.ts'
+import type { OperatorRequest } from './shapes.ts'
 
 /** How long each member has to answer a query about its encryption keys, or to acknowledge a new key. */
 const QUERY_TIMEOUT_MS = 5_000

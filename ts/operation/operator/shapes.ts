@@ -9,15 +9,15 @@ import {
   optional,
   recordOf,
   type Shape,
-} from '../../common/shapes.js'
-import type { HeldLock } from '../../coordination/lock.js'
-import type { SlowCall } from '../../state/slow-calls.js'
-import type { FollowedBatch, FollowedMessage, FollowRequest } from './follow.js'
-import { isKeyId } from './key-id.js'
-import type { AwaitedLock, HeldLocks } from './locks.js'
-import type { Report } from './report.js'
-import type { MeasureRequest, TopicCount, TopicCounts, TopicName } from './topics.js'
-import type { UnassignedKeys } from './unassigned-keys.js'
+} from '../../common/shapes.ts'
+import type { HeldLock } from '../../coordination/lock.ts'
+import type { SlowCall } from '../../state/slow-calls.ts'
+import type { FollowedBatch, FollowedMessage, FollowRequest } from './follow.ts'
+import { isKeyId } from './key-id.ts'
+import type { AwaitedLock, HeldLocks } from './locks.ts'
+import type { Report } from './report.ts'
+import type { MeasureRequest, TopicCount, TopicCounts, TopicName } from './topics.ts'
+import type { UnassignedKeys } from './unassigned-keys.ts'
 
 /** A query that a member sends to all others on behalf of the command line or the live page. */
 export type OperatorRequest =

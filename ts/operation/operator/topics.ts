@@ -1,11 +1,11 @@
 // One member's part in finding the busiest topics: it counts what it sends, and reports what it listens to.
-import { attempt, HearsayError } from '../../common/errors.js'
-import { perProcess } from '../../common/per-process.js'
-import { clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
-import { internalsOf, routerOf } from '../../internals.js'
-import type { MessageKind, Tap } from '../../messages/taps.js'
-import { OPERATOR_SPACE, SPACE_TOPICS } from '../../messages/topic.js'
-import type { OperatedCluster } from '../operated.js'
+import { attempt, HearsayError } from '../../common/errors.ts'
+import { perProcess } from '../../common/per-process.ts'
+import { clearInterval, performance, setInterval, sleep } from '../../common/timers.ts'
+import { internalsOf, routerOf } from '../../internals.ts'
+import type { MessageKind, Tap } from '../../messages/taps.ts'
+import { OPERATOR_SPACE, SPACE_TOPICS } from '../../messages/topic.ts'
+import type { OperatedCluster } from '../operated.ts'
 
 /** Maximum measurements and followed topics for which one member watches its messages concurrently. */
 const TAPS_MAX = 32

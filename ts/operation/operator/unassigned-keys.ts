@@ -1,9 +1,9 @@
-import { listedKeys } from '../../coordination/lead-each/lists.js'
-import { internalsOf } from '../../internals.js'
-import type { OperatedCluster } from '../operated.js'
-import { valueBytesMaxOf } from '../value-limit.js'
-import { findJob } from './jobs.js'
-import type { JobName } from './work-types.js'
+import { listedKeys } from '../../coordination/lead-each/lists.ts'
+import { internalsOf } from '../../internals.ts'
+import type { OperatedCluster } from '../operated.ts'
+import { valueBytesMaxOf } from '../value-limit.ts'
+import { findJob } from './jobs.ts'
+import type { JobName } from './work-types.ts'
 
 /** What one member knows about the keys of a job that have no leader. */
 export interface UnassignedKeys {

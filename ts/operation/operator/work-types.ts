@@ -1,5 +1,5 @@
 // The descriptions of jobs and rosters. The live page is checked against them, so they import no Node.js types.
-import type { RosterMember } from '../../coordination/roster/types.js'
+import type { RosterMember } from '../../coordination/roster/types.ts'
 
 /** Identifies a job: the calls of `leadEach` with one name, in one namespace. */
 export interface JobName {

@@ -1,5 +1,5 @@
-import type { Action } from '../model.js'
-import { byId, setText } from './dom.js'
+import type { Action } from '../model.ts'
+import { byId, setText } from './dom.ts'
 
 const ERROR_SHOWN_MS = 8_000
 let errorTimer: number | undefined

@@ -1,4 +1,4 @@
-import { panelWidth, svg } from './dom.js'
+import { panelWidth, svg } from './dom.ts'
 
 /** The room that a label of the horizontal axis needs. */
 const TICK_WIDTH = 70

@@ -1,6 +1,6 @@
-import { canChooseFlush, hasRounds, type Style, type StyleResult } from '../model.js'
-import { type Child, html, note, table } from './dom.js'
-import { duration, exactBytes, STYLE_LABELS } from './format.js'
+import { canChooseFlush, hasRounds, type Style, type StyleResult } from '../model.ts'
+import { type Child, html, note, table } from './dom.ts'
+import { duration, exactBytes, STYLE_LABELS } from './format.ts'
 
 /** The expected rounds until n members have a rumor, with one call in each round, up to an added constant. */
 const PUBLISHED: Partial<Record<Style, { formula: string; rounds(n: number): number }>> = {

@@ -1,9 +1,9 @@
 // The buttons that act on the cluster and on the selected member.
-import type { Action, MemberAction, View } from '../model.js'
-import { send } from './api.js'
-import { byId, ignoreSecondClick, onPress, setEnabled, setText } from './dom.js'
-import { count } from './format.js'
-import { setSlow } from './player-bar.js'
+import type { Action, MemberAction, View } from '../model.ts'
+import { send } from './api.ts'
+import { byId, ignoreSecondClick, onPress, setEnabled, setText } from './dom.ts'
+import { count } from './format.ts'
+import { setSlow } from './player-bar.ts'
 
 let [member, isSilenced, isSplit] = ['', false, false]
 

@@ -1,8 +1,8 @@
-import type { Mark, View } from '../model.js'
-import { type Axis, chart } from './chart.js'
-import { byId, figures, fill, html, note, svg } from './dom.js'
-import { duration } from './format.js'
-import { drawIntervals, drawRises } from './heartbeat-charts.js'
+import type { Mark, View } from '../model.ts'
+import { type Axis, chart } from './chart.ts'
+import { byId, figures, fill, html, note, svg } from './dom.ts'
+import { duration } from './format.ts'
+import { drawIntervals, drawRises } from './heartbeat-charts.ts'
 
 type Detection = View['detection']
 

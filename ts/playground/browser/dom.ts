@@ -1,5 +1,5 @@
 // Builds elements. Strings always become text nodes, so keys and values are never parsed as markup.
-import { plain } from '../../common/plain.js'
+import { plain } from '../../common/plain.ts'
 
 export type Child = Node | string | false | null | undefined
 type Attributes = Readonly<Record<string, string | number | undefined>>

@@ -1,9 +1,9 @@
 // Draws the packets between the members, and the path on which each member got the write.
-import type { Flight } from '../model.js'
-import { byId, fill, svg } from './dom.js'
-import type { Place } from './layout.js'
-import type { Scene } from './scene.js'
-import { kindOf, marker } from './symbols.js'
+import type { Flight } from '../model.ts'
+import { byId, fill, svg } from './dom.ts'
+import type { Place } from './layout.ts'
+import type { Scene } from './scene.ts'
+import { kindOf, marker } from './symbols.ts'
 
 /** How far a path bends towards the center, so that it clears the members. Copies take a lane of their own. */
 const INWARD = { copy: 0.42, other: 0.6 }

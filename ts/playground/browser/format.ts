@@ -1,6 +1,6 @@
-import type { Style } from '../model.js'
+import type { Style } from '../model.ts'
 
-export { bytes, duration } from '../../common/units.js'
+export { bytes, duration } from '../../common/units.ts'
 
 export const STYLE_LABELS: Readonly<Record<Style, string>> = {
   tree: 'relay tree',

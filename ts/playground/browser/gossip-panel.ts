@@ -1,9 +1,9 @@
-import { assignment, hasRounds, type Spread, type StyleResult, type View } from '../model.js'
-import { type Axis, type Chart, chart } from './chart.js'
-import { drawComparison } from './comparison-table.js'
-import { byId, type Child, figures, fill, html, note, setAttributes, svg, table } from './dom.js'
-import { count, duration, exactBytes, STYLE_LABELS } from './format.js'
-import { icon, SYMBOLS, tally } from './symbols.js'
+import { assignment, hasRounds, type Spread, type StyleResult, type View } from '../model.ts'
+import { type Axis, type Chart, chart } from './chart.ts'
+import { drawComparison } from './comparison-table.ts'
+import { byId, type Child, figures, fill, html, note, setAttributes, svg, table } from './dom.ts'
+import { count, duration, exactBytes, STYLE_LABELS } from './format.ts'
+import { icon, SYMBOLS, tally } from './symbols.ts'
 
 /** How the members got one write. */
 type Curve = Pick<StyleResult, 'settings' | 'members' | 'arrivalsMs'>

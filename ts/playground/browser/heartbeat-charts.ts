@@ -1,8 +1,8 @@
 // The charts that show how the failure detector adapts to jitter.
-import type { Rise, View } from '../model.js'
-import { type Axis, chart } from './chart.js'
-import { html, svg } from './dom.js'
-import { duration } from './format.js'
+import type { Rise, View } from '../model.ts'
+import { type Axis, chart } from './chart.ts'
+import { html, svg } from './dom.ts'
+import { duration } from './format.ts'
 
 /** Longer intervals are outages, which would flatten the rest of the chart. */
 const OUTAGE_FACTOR = 3

@@ -1,5 +1,5 @@
 // Places the members on a circle, or on two circles during a split. Lengths are CSS pixels.
-import type { View } from '../model.js'
+import type { View } from '../model.ts'
 
 const HEIGHT_MAX = 424
 const RADIUS_MAX = { few: 22, many: 18 }

@@ -1,7 +1,7 @@
-import type { View } from '../model.js'
-import { byId, fill, html } from './dom.js'
-import type { Scene } from './scene.js'
-import { icon, SYMBOLS, tally } from './symbols.js'
+import type { View } from '../model.ts'
+import { byId, fill, html } from './dom.ts'
+import type { Scene } from './scene.ts'
+import { icon, SYMBOLS, tally } from './symbols.ts'
 
 /** Explains what is on the stage, and counts the packets that have been drawn so far. */
 export function drawLegend({ flights, holdings }: Scene, { members, links }: View['cluster']): void {

@@ -1,5 +1,5 @@
-import type { LogLine } from '../model.js'
-import { byId, fill, html } from './dom.js'
+import type { LogLine } from '../model.ts'
+import { byId, fill, html } from './dom.ts'
 
 export function drawLog(lines: readonly LogLine[]): void {
   const items = lines.map(({ at, kind, text }) => {

@@ -1,8 +1,8 @@
 // Draws the two Merkle trees of a session. The requester's hangs from the top, and the responder's stands on the
 // bottom, so that their leaves face each other and the keys cross between them.
-import { FANOUT, type TreeNode, type Walk } from '../model.js'
-import { svg } from './dom.js'
-import { count } from './format.js'
+import { FANOUT, type TreeNode, type Walk } from '../model.ts'
+import { svg } from './dom.ts'
+import { count } from './format.ts'
 
 const HEIGHT = 340
 const ROOT = { width: 96, height: 22 }

@@ -1,8 +1,8 @@
-import type { Repair, TreeNode, Walk, WalkPacket } from '../model.js'
-import { byId, fill, html, note, panelWidth, setAttributes, setText } from './dom.js'
-import { count, exactBytes } from './format.js'
-import { drawTrees, equalRootAt, hiddenSubtrees, LEAF_LEVEL } from './merkle-drawing.js'
-import type { Player } from './player.js'
+import type { Repair, TreeNode, Walk, WalkPacket } from '../model.ts'
+import { byId, fill, html, note, panelWidth, setAttributes, setText } from './dom.ts'
+import { count, exactBytes } from './format.ts'
+import { drawTrees, equalRootAt, hiddenSubtrees, LEAF_LEVEL } from './merkle-drawing.ts'
+import type { Player } from './player.ts'
 
 const KEYS_NAMED_MAX = 3
 const INVITATION =

@@ -1,5 +1,5 @@
 // Starts the opening story, and stops it at the user's first input.
-import { send } from './api.js'
+import { send } from './api.ts'
 
 export function connectOpening(): void {
   const listening = new AbortController()

@@ -1,7 +1,7 @@
 import { drawRing } from '../../operation/http/ring-drawing.js'
-import { MEMBERS_MAX, type Repair, SAMPLE, type Side, type View } from '../model.js'
-import { bars, byId, fill, html, note, setEnabled, table } from './dom.js'
-import { bytes, count, duration } from './format.js'
+import { MEMBERS_MAX, type Repair, SAMPLE, type Side, type View } from '../model.ts'
+import { bars, byId, fill, html, note, setEnabled, table } from './dom.ts'
+import { bytes, count, duration } from './format.ts'
 
 /** Gives each member the same color in every ring. */
 const NAMES = Array.from({ length: MEMBERS_MAX }, (_, n) => `m${n + 1}`)

@@ -1,6 +1,6 @@
 // The buttons that pause, step and replay the recording on the stage.
-import { byId, onPress, setAttributes, setEnabled, setText } from './dom.js'
-import type { Player } from './player.js'
+import { byId, onPress, setAttributes, setEnabled, setText } from './dom.ts'
+import type { Player } from './player.ts'
 
 const slider = (): HTMLInputElement => byId('position')
 

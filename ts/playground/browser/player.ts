@@ -1,4 +1,4 @@
-import type { Step } from '../playback.js'
+import type { Step } from '../playback.ts'
 
 const reducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
 

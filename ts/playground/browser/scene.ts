@@ -7,10 +7,10 @@ import {
   type Walk,
   type WalkPacket,
   type Way,
-} from '../model.js'
-import { stepMsOf, WALK_STEP_MS } from '../playback.js'
-import { count, duration } from './format.js'
-import type { Player } from './player.js'
+} from '../model.ts'
+import { stepMsOf, WALK_STEP_MS } from '../playback.ts'
+import { count, duration } from './format.ts'
+import type { Player } from './player.ts'
 
 /** What a member has of the recorded write. */
 export interface Holding {

@@ -7,10 +7,10 @@ import {
   type Settings,
   STYLES,
   type View,
-} from '../model.js'
-import { send } from './api.js'
-import { byId, fill, html, onPress, setAttributes, setText } from './dom.js'
-import { STYLE_LABELS } from './format.js'
+} from '../model.ts'
+import { send } from './api.ts'
+import { byId, fill, html, onPress, setAttributes, setText } from './dom.ts'
+import { STYLE_LABELS } from './format.ts'
 
 type Field = HTMLInputElement | HTMLSelectElement
 

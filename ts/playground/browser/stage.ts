@@ -1,11 +1,11 @@
 // The picture of the cluster: its members, their heartbeat links, and one moment of a recording.
-import type { MemberView, View } from '../model.js'
-import { send } from './api.js'
-import { arrowStep, byId, fill, setAttributes, setText, svg } from './dom.js'
-import { drawFlights } from './flights.js'
-import { layOut, type Place } from './layout.js'
-import { drawLegend } from './legend.js'
-import type { Scene } from './scene.js'
+import type { MemberView, View } from '../model.ts'
+import { send } from './api.ts'
+import { arrowStep, byId, fill, setAttributes, setText, svg } from './dom.ts'
+import { drawFlights } from './flights.ts'
+import { layOut, type Place } from './layout.ts'
+import { drawLegend } from './legend.ts'
+import type { Scene } from './scene.ts'
 
 /** A smaller member shows only its number. */
 const NAMED_RADIUS_MIN = 17

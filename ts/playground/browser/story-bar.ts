@@ -1,8 +1,8 @@
-import type { View } from '../model.js'
-import { send } from './api.js'
-import { byId, fill, html, setAttributes, setText } from './dom.js'
-import { setSlow } from './player-bar.js'
-import { openPanel } from './tabs.js'
+import type { View } from '../model.ts'
+import { send } from './api.ts'
+import { byId, fill, html, setAttributes, setText } from './dom.ts'
+import { setSlow } from './player-bar.ts'
+import { openPanel } from './tabs.ts'
 
 const INTRODUCTION =
   'These are real hearsay members in one process, and every message that is drawn was really sent. Play a story, or select a member and write a key, silence it or kill it.'

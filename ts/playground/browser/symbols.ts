@@ -1,6 +1,6 @@
 // How each kind of packet looks, and what it is called. The shapes differ too, for viewers who cannot tell the colors apart.
-import type { Flight, Role } from '../model.js'
-import { svg } from './dom.js'
+import type { Flight, Role } from '../model.ts'
+import { svg } from './dom.ts'
 
 /** The shapes point to the right. */
 const DISC = 'M-5.5 0a5.5 5.5 0 1 0 11 0a5.5 5.5 0 1 0-11 0'

@@ -1,5 +1,5 @@
-import type { Panel } from '../model.js'
-import { arrowStep, byId, onPress, setAttributes } from './dom.js'
+import type { Panel } from '../model.ts'
+import { arrowStep, byId, onPress, setAttributes } from './dom.ts'
 
 const PANELS: readonly Panel[] = ['gossip', 'detection', 'partition', 'merkle', 'traffic']
 

@@ -1,13 +1,13 @@
 // Plays the recordings on the stage: the Merkle walk while its panel is open, and otherwise the latest write.
-import type { Repair, Spread, View, Walk } from '../model.js'
-import { spreadSteps, walkSteps } from '../playback.js'
-import { drawPlayhead } from './gossip-panel.js'
-import { drawMerkle } from './merkle-panel.js'
-import { Player } from './player.js'
-import { connectPlayerBar, drawPlayerBar, isSlow } from './player-bar.js'
-import { EMPTY_SCENE, type Scene, spreadScene, walkScene } from './scene.js'
-import { drawStage } from './stage.js'
-import { currentPanel } from './tabs.js'
+import type { Repair, Spread, View, Walk } from '../model.ts'
+import { spreadSteps, walkSteps } from '../playback.ts'
+import { drawPlayhead } from './gossip-panel.ts'
+import { drawMerkle } from './merkle-panel.ts'
+import { Player } from './player.ts'
+import { connectPlayerBar, drawPlayerBar, isSlow } from './player-bar.ts'
+import { EMPTY_SCENE, type Scene, spreadScene, walkScene } from './scene.ts'
+import { drawStage } from './stage.ts'
+import { currentPanel } from './tabs.ts'
 
 const [spreadPlayer, walkPlayer] = [new Player(), new Player()]
 let cluster: View['cluster'] | undefined

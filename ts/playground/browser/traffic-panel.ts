@@ -1,7 +1,7 @@
-import type { Traffic } from '../model.js'
-import { chart } from './chart.js'
-import { bars, byId, figures, fill, html, note, svg } from './dom.js'
-import { bytes, count } from './format.js'
+import type { Traffic } from '../model.ts'
+import { chart } from './chart.ts'
+import { bars, byId, figures, fill, html, note, svg } from './dom.ts'
+import { bytes, count } from './format.ts'
 
 const SIZES_SHOWN_MAX = 5
 

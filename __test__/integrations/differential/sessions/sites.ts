@@ -10,8 +10,8 @@ import express from 'express'
 // @ts-expect-error: its types are in a separate package
 import session from 'express-session'
 import Fastify from 'fastify'
-import type { SessionData } from '../../../../ts/integrations/express-session.js'
-import type { Call, Job, Site } from './steps.js'
+import type { SessionData } from '../../../../ts/integrations/express-session.ts'
+import type { Call, Job, Site } from './steps.ts'
 
 const SECRET = 'a secret for this test alone, 0123456789'
 

@@ -1,6 +1,6 @@
 // Draws what browsers do with their sessions, and runs it on a site.
 import { mock } from 'node:test'
-import { seeded } from '../../../support/seeded.js'
+import { seeded } from '../../../support/seeded.ts'
 
 export const HOUR_MS = 3_600_000
 const BROWSERS = 2

@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type Namespace, Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
-import { until } from '../../../support/until.js'
+import { until } from '../../../support/until.ts'
 
 export const CLIENTS = [0, 1, 2, 3, 4]
 /** Client `n` stays in team `n % 2` while it is connected. */

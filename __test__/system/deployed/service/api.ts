@@ -1,6 +1,6 @@
 import { type IncomingMessage, request } from 'node:http'
 import { text as readText } from 'node:stream/consumers'
-import type { Counts } from './counts.js'
+import type { Counts } from './counts.ts'
 
 /** The database has the accounts `user-0`, `user-1` and so on. */
 export const ACCOUNTS = 200

@@ -1,5 +1,5 @@
 // Users who log in, guess passwords, and read and change pages and flags.
-import type { Api } from './api.js'
+import type { Api } from './api.ts'
 
 const PAGES = 5
 /** The example's limit of failed logins. */

@@ -5,11 +5,11 @@ import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import test, { type ExecutionContext } from 'ava'
 import { Server } from 'socket.io'
-import { until } from '../../../support/until.js'
-import { Api, PASSWORD, TIMED, UNTIMED } from './api.js'
-import { Counts, countJobs, countLogLine, FAULTS, type Fault } from './counts.js'
-import { PresenceCheck } from './presence.js'
-import { Users } from './users.js'
+import { until } from '../../../support/until.ts'
+import { Api, PASSWORD, TIMED, UNTIMED } from './api.ts'
+import { Counts, countJobs, countLogLine, FAULTS, type Fault } from './counts.ts'
+import { PresenceCheck } from './presence.ts'
+import { Users } from './users.ts'
 
 /** Each defect, and what one round of all actions counts for it. */
 const DEFECTS = {

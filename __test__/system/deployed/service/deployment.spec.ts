@@ -1,8 +1,8 @@
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
-import { run, tools } from '../../../../scripts/build/tools.mjs'
+import { run } from '../../../../scripts/build/tools.mjs'
 import { OBSTACLE } from '../project.mjs'
-import { missingPrograms } from './programs.js'
+import { missingPrograms } from './programs.ts'
 
 const TITLE = 'the users of the example service do not notice a rolling deployment'
 const MAIN = fileURLToPath(new URL('./main.ts', import.meta.url))
@@ -13,7 +13,7 @@ declare(obstacle === undefined ? TITLE : `${TITLE} (${obstacle})`, async (t) => 
   t.timeout(900_000)
   const options = ['deploy', '--deployments', '1', '--only', 'hearsay', '--no-timings']
   const env = { NODE_EXTRA_CA_CERTS: process.env.HEARSAY_TEST_CA_CERTS }
-  const { code, output } = await run([...tools.ts, MAIN, ...options], { quiet: true, env })
+  const { code, output } = await run([process.execPath, MAIN, ...options], { quiet: true, env })
   t.is(code, 0, output)
   t.regex(output, /deploy: hearsay: every count is zero/)
   for (const total of ['requests', 'messages, busy room', 'messages, quiet rooms', 'reconnects', 'jobs'])

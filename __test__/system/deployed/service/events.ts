@@ -1,10 +1,10 @@
 // What happens to the service while its users count.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Patience } from './api.js'
-import { type Counts, FAULTS, type Fault, SPLIT_FAULTS } from './counts.js'
-import { FIRST_HOSTS, type Host } from './network.js'
-import { newSecret, type Servers } from './servers.js'
-import { split } from './split.js'
+import type { Patience } from './api.ts'
+import { type Counts, FAULTS, type Fault, SPLIT_FAULTS } from './counts.ts'
+import { FIRST_HOSTS, type Host } from './network.ts'
+import { newSecret, type Servers } from './servers.ts'
+import { split } from './split.ts'
 
 export interface ServiceEvent {
   /** The counts that must be zero on hearsay: all of them, if an operator causes the event. */

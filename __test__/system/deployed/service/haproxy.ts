@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { temporary } from '../../../../scripts/build/tools.mjs'
 import { freePort } from '../../../support/ports.mjs'
-import { Daemon, passesProbe, pathOf } from './programs.js'
+import { Daemon, passesProbe, pathOf } from './programs.ts'
 
 /** Starts haproxy with the configuration of the service that is installed in `project`. */
 export async function startHaproxy(

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { must, temporary } from '../../../../scripts/build/tools.mjs'
 import { freePort } from '../../../support/ports.mjs'
-import { ACCOUNTS, PASSWORD } from './api.js'
-import type { JobRun } from './counts.js'
-import { Daemon, pathOf } from './programs.js'
+import { ACCOUNTS, PASSWORD } from './api.ts'
+import type { JobRun } from './counts.ts'
+import { Daemon, pathOf } from './programs.ts'
 
 /** PostgreSQL does not run as root. */
 const NOBODY = 65_534

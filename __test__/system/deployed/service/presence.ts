@@ -1,5 +1,5 @@
-import type { Patience } from './api.js'
-import type { Counts } from './counts.js'
+import type { Patience } from './api.ts'
+import type { Counts } from './counts.ts'
 
 interface Observer {
   name: string

@@ -2,8 +2,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { must, temporary } from '../../../../scripts/build/tools.mjs'
 import { freePort } from '../../../support/ports.mjs'
-import { FIRST_HOSTS, type Host, type Network } from './network.js'
-import { Daemon, pathOf } from './programs.js'
+import { FIRST_HOSTS, type Host, type Network } from './network.ts'
+import { Daemon, pathOf } from './programs.ts'
 
 /** About as long as hearsay waits for a silent host. */
 const DOWN_AFTER_MS = 5_000

@@ -4,10 +4,10 @@ import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { must, temporary } from '../../../../scripts/build/tools.mjs'
 import { freePort } from '../../../support/ports.mjs'
-import { type Counts, countLogLine, JOB_INTERVAL_MS, timeOfDay } from './counts.js'
-import { FIRST_HOSTS, type Host, type Network, nameOf } from './network.js'
-import { Daemon, passesProbe } from './programs.js'
-import type { RedisGroup } from './sentinel.js'
+import { type Counts, countLogLine, JOB_INTERVAL_MS, timeOfDay } from './counts.ts'
+import { FIRST_HOSTS, type Host, type Network, nameOf } from './network.ts'
+import { Daemon, passesProbe } from './programs.ts'
+import type { RedisGroup } from './sentinel.ts'
 
 /** `TimeoutStopSec` of wiki.service. */
 const STOP_TIMEOUT_MS = 30_000

@@ -1,15 +1,14 @@
 // A browser's cookie can change while one of its tabs is disconnected.
-import '@oxc-node/core/register'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'ava'
 import { io as connect } from 'socket.io-client'
-import { createAdapter } from '../../../../ts/integrations/socket-io.js'
-import { createTestCluster } from '../../../../ts/testing.js'
-import { until } from '../../../support/until.js'
+import { createAdapter } from '../../../../ts/integrations/socket-io.ts'
+import { createTestCluster } from '../../../../ts/testing.ts'
+import { until } from '../../../support/until.ts'
 
-// The example has its own type check, against the installed package. The test tiers do not compile it, hence the loader.
+// The example has its own type check, against the installed package.
 const { attachSockets } = await import(
   new URL('../../../../examples/service/src/sockets.ts', import.meta.url).href
 )

@@ -1,11 +1,11 @@
 // The event `split`: the first server loses the other two, while haproxy reaches all three.
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Health } from '../../../../ts/index.js'
-import type { Patience } from './api.js'
-import type { Counts } from './counts.js'
-import { FIRST_HOSTS, nameOf } from './network.js'
-import type { Servers } from './servers.js'
+import type { Health } from '../../../../ts/index.ts'
+import type { Patience } from './api.ts'
+import type { Counts } from './counts.ts'
+import { FIRST_HOSTS, nameOf } from './network.ts'
+import type { Servers } from './servers.ts'
 
 const SPLIT_MS = 90_000
 /** Users keep writing, so equal replicas can differ in a single sample. */

@@ -1,6 +1,6 @@
 import { io, type Socket } from 'socket.io-client'
-import type { Api } from './api.js'
-import { timeOfDay } from './counts.js'
+import type { Api } from './api.ts'
+import { timeOfDay } from './counts.ts'
 
 /** Whether the service's own middleware has rejected the handshake. */
 const isRejection = (error: Error & { description?: { message?: string } }): boolean =>

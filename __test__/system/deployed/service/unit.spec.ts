@@ -7,11 +7,11 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
 import { ROOT, temporary, which } from '../../../../scripts/build/tools.mjs'
-import { until } from '../../../support/until.js'
+import { until } from '../../../support/until.ts'
 import { OBSTACLE } from '../project.mjs'
-import { startHaproxy } from './haproxy.js'
-import { ON_LOOPBACK } from './install.js'
-import { passesProbe } from './programs.js'
+import { startHaproxy } from './haproxy.ts'
+import { ON_LOOPBACK } from './install.ts'
+import { passesProbe } from './programs.ts'
 
 const EXAMPLE = join(ROOT, 'examples/service')
 const canRun = OBSTACLE === undefined && ['curl', 'haproxy'].every((program) => which(program, '/usr/sbin'))

@@ -1,12 +1,12 @@
 // The whole workload: users in a busy room, users in quiet rooms, visitors, and those of browsing.ts.
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { until } from '../../../support/until.js'
-import { ACCOUNTS, type Api } from './api.js'
-import { Browsing } from './browsing.js'
-import { timeOfDay } from './counts.js'
-import { PresenceCheck } from './presence.js'
-import { Tab } from './tab.js'
+import { until } from '../../../support/until.ts'
+import { ACCOUNTS, type Api } from './api.ts'
+import { Browsing } from './browsing.ts'
+import { timeOfDay } from './counts.ts'
+import { PresenceCheck } from './presence.ts'
+import { Tab } from './tab.ts'
 
 const VISITOR_ACCOUNTS = 40
 

@@ -4,10 +4,10 @@ import { createReadStream } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
-import type { counters } from '../../../../ts/counters/index.js'
-import { now } from '../history.js'
-import { idOf, PREFIX } from './state.js'
-import type { Workload } from './workload.js'
+import type { counters } from '../../../../ts/counters/index.ts'
+import { now } from '../history.ts'
+import { idOf, PREFIX } from './state.ts'
+import type { Workload } from './workload.ts'
 
 const COMMAND = fileURLToPath(new URL('node_modules/hearsay/dist/cli.cjs', import.meta.url))
 const ARCHIVE_KEYS = 30

@@ -1,9 +1,9 @@
 // The application's use of the cache.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { cache } from '../../../../ts/cache/index.js'
-import { type Call, now } from '../history.js'
-import { roundTripMs } from '../topology.js'
-import { draw, type Workload } from './workload.js'
+import type { cache } from '../../../../ts/cache/index.ts'
+import { type Call, now } from '../history.ts'
+import { roundTripMs } from '../topology.ts'
+import { draw, type Workload } from './workload.ts'
 
 /**
  * Half of the calls go to the hot keys, so that loads and deletes overlap. On the other keys, an old value is

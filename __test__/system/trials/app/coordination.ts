@@ -1,10 +1,10 @@
 // The application's use of locks, leader election, claims and atomic updates. These calls do not wait for
 // `ready()`.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Held } from '../../../../ts/index.js'
-import { HOT_KEY, KEPT } from '../features.js'
-import { type Numbered, now } from '../history.js'
-import { draw, type Workload } from './workload.js'
+import type { Held } from '../../../../ts/index.ts'
+import { HOT_KEY, KEPT } from '../features.ts'
+import { type Numbered, now } from '../history.ts'
+import { draw, type Workload } from './workload.ts'
 
 const COLD_KEYS = 20
 /** How often a holder records that it still has its lock. */

@@ -1,7 +1,7 @@
 // Records the calls of one member in a file, which outlives a killed process.
 import { openSync, writeSync } from 'node:fs'
-import { type Feature, featureOf } from '../features.js'
-import { type Call, now } from '../history.js'
+import { type Feature, featureOf } from '../features.ts'
+import { type Call, now } from '../history.ts'
 
 type Fields = Partial<Call> & { op: string }
 

@@ -1,8 +1,8 @@
 // The faults that the application itself causes: a high write rate, a blocked event loop, and data that fills
 // a limit.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { now } from '../history.js'
-import type { Workload } from './workload.js'
+import { now } from '../history.ts'
+import type { Workload } from './workload.ts'
 
 /** The flood reuses its keys, so that it leaves a bounded number of tombstones. */
 const FLOOD_KEYS = 30_000

@@ -1,7 +1,7 @@
 // The application's use of broadcasts, direct messages, requests and queries.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Answer, Call } from '../history.js'
-import { draw, type Workload } from './workload.js'
+import type { Answer, Call } from '../history.ts'
+import { draw, type Workload } from './workload.ts'
 
 const timeoutMs = 4_000
 /** All members subscribe to the first topic, and each to one of the others. */

@@ -1,5 +1,5 @@
 // The application's use of a hash ring.
-import type { Workload } from './workload.js'
+import type { Workload } from './workload.ts'
 
 const KEYS = Array.from({ length: 24 }, (_, n) => `feed/${n}`)
 

@@ -1,10 +1,10 @@
 // The application's use of the shared state: plain, large, expiring and ephemeral values, a watcher and
 // counters.
 import { setImmediate } from 'node:timers/promises'
-import type { counters } from '../../../../ts/counters/index.js'
-import type { HearsayError } from '../../../../ts/index.js'
-import { now } from '../history.js'
-import { draw, type Workload } from './workload.js'
+import type { counters } from '../../../../ts/counters/index.ts'
+import type { HearsayError } from '../../../../ts/index.ts'
+import { now } from '../history.ts'
+import { draw, type Workload } from './workload.ts'
 
 /** From 1,024 entries on, a restarted member compares its state with a peer's instead of copying it. */
 const KEYS = 1_200

@@ -1,9 +1,9 @@
 // What the parts of the application share: the member, its journal, and loops that can be stopped.
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Cluster } from '../../../../ts/index.js'
-import { type Call, now } from '../history.js'
-import type { Topology } from '../topology.js'
-import type { Journal } from './journal.js'
+import type { Cluster } from '../../../../ts/index.ts'
+import { type Call, now } from '../history.ts'
+import type { Topology } from '../topology.ts'
+import type { Journal } from './journal.ts'
 
 export const draw = (below: number): number => Math.floor(Math.random() * below)
 

@@ -1,8 +1,8 @@
 import test from 'ava'
-import type { Call, Injected } from '../history.js'
-import { checkRestores } from './backup.js'
-import { checkErrors } from './errors.js'
-import { call, fault, found } from './fixture.js'
+import type { Call, Injected } from '../history.ts'
+import { checkRestores } from './backup.ts'
+import { checkErrors } from './errors.ts'
+import { call, fault, found } from './fixture.ts'
 
 const saved = { values: { 'k/1': 'v0' }, n: 7 }
 const backup = fault('backup', [0, 1, 2], 0, 30)

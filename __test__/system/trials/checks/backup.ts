@@ -1,9 +1,9 @@
 // Checks restores. All three operations have the name of an archive as `key`. `backup` has the archive's
 // `values` and its counter `n` before the backup, and `archive` has what a member reads after the `restore`.
 import { isDeepStrictEqual } from 'node:util'
-import { callsOf } from '../history.js'
-import type { Facts } from './facts.js'
-import type { Verdict } from './verdict.js'
+import { callsOf } from '../history.ts'
+import type { Facts } from './facts.ts'
+import type { Verdict } from './verdict.ts'
 
 const RESTORE = 'Restore and import'
 

@@ -1,7 +1,7 @@
 import test from 'ava'
-import type { Call } from '../history.js'
-import { checkCache } from './cache.js'
-import { fault, found, judge, call as made, type Sketch } from './fixture.js'
+import type { Call } from '../history.ts'
+import { checkCache } from './cache.ts'
+import { fault, found, judge, call as made, type Sketch } from './fixture.ts'
 
 /** A call of `a` that takes 5 ms. Only `b` reads. */
 const call = (op: string, at: number, more: Partial<Call> = {}) =>

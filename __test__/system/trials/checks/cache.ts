@@ -7,12 +7,12 @@
 //   in `sees` the members that the caller saw both before and after the call.
 // - `cache miss` is a load of a `key` that is never deleted, and `cache read` a `get` of it. The load is `quiet`
 //   in the stampede at the end of a run, where `cache unrelated` invalidates other values.
-import { runningMs } from '../delays.js'
-import { type Call, callsOf, groupBy, overlap, type Span, successesOf } from '../history.js'
-import { roundTripMs } from '../topology.js'
-import type { Facts } from './facts.js'
-import { touches } from './timeline.js'
-import type { Verdict } from './verdict.js'
+import { runningMs } from '../delays.ts'
+import { type Call, callsOf, groupBy, overlap, type Span, successesOf } from '../history.ts'
+import { roundTripMs } from '../topology.ts'
+import type { Facts } from './facts.ts'
+import { touches } from './timeline.ts'
+import type { Verdict } from './verdict.ts'
 
 const CACHE = 'Cache'
 /** A copy outlives its original by the time that it was in transit. */

@@ -6,10 +6,10 @@
 //   and the server as `from`.
 // - `io fetch` and `online` list socket IDs as `items`. With the `tag` `watch`, `online` is what the changes of a
 //   watcher add up to.
-import { runningMs } from '../delays.js'
-import { type Call, callsOf, groupBy, NEVER, overlap, type Run, type Span, successesOf } from '../history.js'
-import type { Facts } from './facts.js'
-import type { Status, Verdict } from './verdict.js'
+import { runningMs } from '../delays.ts'
+import { type Call, callsOf, groupBy, NEVER, overlap, type Run, type Span, successesOf } from '../history.ts'
+import type { Facts } from './facts.ts'
+import type { Status, Verdict } from './verdict.ts'
 
 const SOCKET_IO = 'Socket.IO'
 const PRESENCE = 'Presence'

@@ -1,11 +1,11 @@
 import test from 'ava'
-import type { DelayMeter } from '../delays.js'
-import { FEATURES } from '../features.js'
-import type { Fleet } from '../fleet.js'
-import { type Call, NEVER } from '../history.js'
-import { awaitEqualRoots, awaitRecovery } from '../recovery.js'
-import { check } from './check.js'
-import { call, judge, topologyWith } from './fixture.js'
+import type { DelayMeter } from '../delays.ts'
+import { FEATURES } from '../features.ts'
+import type { Fleet } from '../fleet.ts'
+import { type Call, NEVER } from '../history.ts'
+import { awaitEqualRoots, awaitRecovery } from '../recovery.ts'
+import { check } from './check.ts'
+import { call, judge, topologyWith } from './fixture.ts'
 
 const update = (run: string, at: number) => call('update', run, at, { saw: [null] })
 const sees = ['a', 'b', 'c']

@@ -1,8 +1,8 @@
 import test from 'ava'
-import { type Call, type Injected, instant, type Run } from '../history.js'
-import type { Topology } from '../topology.js'
-import { checkErrors } from './errors.js'
-import { factsOf } from './facts.js'
+import { type Call, type Injected, instant, type Run } from '../history.ts'
+import type { Topology } from '../topology.ts'
+import { checkErrors } from './errors.ts'
+import { factsOf } from './facts.ts'
 import {
   call,
   fault,
@@ -14,7 +14,7 @@ import {
   type Sketch,
   topologyWith,
   voters,
-} from './fixture.js'
+} from './fixture.ts'
 
 const factsFrom = (sketch: Sketch) => factsOf(historyOf(sketch))
 

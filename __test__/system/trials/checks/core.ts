@@ -2,7 +2,7 @@
 // only measured CPU starvation excuses a check. Outside it, a check is postponed until the recovery.
 //
 // `voters` has the voters' IDs as `items` and the coordinator as `from`, after each change.
-import { leaseMs } from '../features.js'
+import { leaseMs } from '../features.ts'
 import {
   type Call,
   callsOf,
@@ -12,11 +12,11 @@ import {
   overlap,
   type Run,
   type Span,
-} from '../history.js'
-import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
-import { hostCount, isSeed, roundTripMs, slotsOf, type Topology, wholePods, zoneOf } from '../topology.js'
-import { type Timeline, touches } from './timeline.js'
-import type { Status } from './verdict.js'
+} from '../history.ts'
+import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.ts'
+import { hostCount, isSeed, roundTripMs, slotsOf, type Topology, wholePods, zoneOf } from '../topology.ts'
+import { type Timeline, touches } from './timeline.ts'
+import type { Status } from './verdict.ts'
 
 /** Faults in which processes vanish without evidence of their exit. */
 export const POWER_OFFS = ['host', 'lost']

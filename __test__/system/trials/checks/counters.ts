@@ -1,9 +1,9 @@
 // Checks the counters. `add` adds 1. `sum` has the value `n`, and is `quiet` at the end, when no member adds
 // any more. Between episodes, `additions` has the `counts` of the processes' own counters.
-import { type Call, callsOf, groupBy } from '../history.js'
-import { LIMITS } from '../plan.js'
-import type { Facts } from './facts.js'
-import type { Verdict } from './verdict.js'
+import { type Call, callsOf, groupBy } from '../history.ts'
+import { LIMITS } from '../plan.ts'
+import type { Facts } from './facts.ts'
+import type { Verdict } from './verdict.ts'
 
 const COUNTERS = 'Counters'
 

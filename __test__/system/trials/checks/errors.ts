@@ -1,11 +1,11 @@
 // Checks that calls fail only for a reason in the schedule, and that no member exits by itself.
-import { type Call, callsOf, overlap } from '../history.js'
-import { LIMITS } from '../plan.js'
-import { siblingsOf } from '../topology.js'
-import type { Facts } from './facts.js'
-import { leaseStatus } from './leases.js'
-import { touches } from './timeline.js'
-import type { Status, Verdict } from './verdict.js'
+import { type Call, callsOf, overlap } from '../history.ts'
+import { LIMITS } from '../plan.ts'
+import { siblingsOf } from '../topology.ts'
+import type { Facts } from './facts.ts'
+import { leaseStatus } from './leases.ts'
+import { touches } from './timeline.ts'
+import type { Status, Verdict } from './verdict.ts'
 
 const ERRORS = 'Errors'
 /** What a call that waits for other members can get during any fault. */

@@ -1,9 +1,9 @@
 // What the checkers know about a run, besides its calls.
-import type { History } from '../history.js'
-import { LIMITS } from '../plan.js'
-import { Core, SILENCING } from './core.js'
-import { Losses } from './losses.js'
-import { Timeline } from './timeline.js'
+import type { History } from '../history.ts'
+import { LIMITS } from '../plan.ts'
+import { Core, SILENCING } from './core.ts'
+import { Losses } from './losses.ts'
+import { Timeline } from './timeline.ts'
 
 export interface Facts {
   history: History

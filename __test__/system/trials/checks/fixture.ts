@@ -1,8 +1,8 @@
 // Builds small histories for the checkers' tests.
-import type { Call, History, Injected, Run } from '../history.js'
-import type { Topology } from '../topology.js'
-import { type Facts, factsOf } from './facts.js'
-import { Verdict } from './verdict.js'
+import type { Call, History, Injected, Run } from '../history.ts'
+import type { Topology } from '../topology.ts'
+import { type Facts, factsOf } from './facts.ts'
+import { Verdict } from './verdict.ts'
 
 export type Checker = (facts: Facts, verdict: Verdict) => void
 export type Sketch = Partial<History>

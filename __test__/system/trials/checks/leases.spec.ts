@@ -1,8 +1,8 @@
 import test from 'ava'
-import type { Call, Injected } from '../history.js'
-import { checkErrors } from './errors.js'
-import { call, fault, found, judge, killed, run, type Sketch } from './fixture.js'
-import { checkLeases, RENEWAL, STABILITY } from './leases.js'
+import type { Call, Injected } from '../history.ts'
+import { checkErrors } from './errors.ts'
+import { call, fault, found, judge, killed, run, type Sketch } from './fixture.ts'
+import { checkLeases, RENEWAL, STABILITY } from './leases.ts'
 
 const LOST = 'ERR_HEARSAY_LOCK_LOST'
 /** `b` gets its lock, or becomes the leader, at 0 s and loses that lease at 20 s. */

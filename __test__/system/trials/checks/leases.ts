@@ -2,13 +2,13 @@
 //
 // A `lock` of a key with the prefix `KEPT` and a `leading` last from `began` until the process stops. If either
 // has a result before then, the lease was lost.
-import { runningMs } from '../delays.js'
-import { KEPT, leaseMs } from '../features.js'
-import { type Call, callsOf, restedAt, type Span } from '../history.js'
-import { SILENCING } from './core.js'
-import type { Facts } from './facts.js'
-import { touches } from './timeline.js'
-import type { Status, Verdict } from './verdict.js'
+import { runningMs } from '../delays.ts'
+import { KEPT, leaseMs } from '../features.ts'
+import { type Call, callsOf, restedAt, type Span } from '../history.ts'
+import { SILENCING } from './core.ts'
+import type { Facts } from './facts.ts'
+import { touches } from './timeline.ts'
+import type { Status, Verdict } from './verdict.ts'
 
 export const RENEWAL = 'lock: lease renewal'
 export const STABILITY = 'lead: stable leader'

@@ -1,9 +1,9 @@
 import test from 'ava'
-import { FEATURES, HOT_KEY } from '../features.js'
-import type { Call, Injected } from '../history.js'
-import { checkErrors } from './errors.js'
-import { call, fault, found, judge, run, type Sketch, topologyWith } from './fixture.js'
-import { checkLiveness } from './liveness.js'
+import { FEATURES, HOT_KEY } from '../features.ts'
+import type { Call, Injected } from '../history.ts'
+import { checkErrors } from './errors.ts'
+import { call, fault, found, judge, run, type Sketch, topologyWith } from './fixture.ts'
+import { checkLiveness } from './liveness.ts'
 
 const END = 100_000
 const SHAPES: Record<string, Partial<Call>> = {

@@ -1,14 +1,14 @@
 // Checks recovery, and that no failure is silent. `health` has the `codes` of a member's problems, once a
 // second, and `problem` each new one.
-import { featuresOf, recoveryMs } from '../features.js'
-import { callsOf, groupBy, type Injected, overlap, type Run, type Span } from '../history.js'
-import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
-import { hostCount } from '../topology.js'
-import { Core, SILENCING } from './core.js'
-import type { Facts } from './facts.js'
-import { findOutages, type Outage, type Service } from './outages.js'
-import { touches } from './timeline.js'
-import type { Verdict } from './verdict.js'
+import { featuresOf, recoveryMs } from '../features.ts'
+import { callsOf, groupBy, type Injected, overlap, type Run, type Span } from '../history.ts'
+import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.ts'
+import { hostCount } from '../topology.ts'
+import { Core, SILENCING } from './core.ts'
+import type { Facts } from './facts.ts'
+import { findOutages, type Outage, type Service } from './outages.ts'
+import { touches } from './timeline.ts'
+import type { Verdict } from './verdict.ts'
 
 interface Needs {
   guarantee: string

@@ -1,8 +1,8 @@
 import test from 'ava'
-import type { Call, Injected } from '../history.js'
-import { call, fault, found, killed, run, type Sketch, topologyWith } from './fixture.js'
-import { checkLocks } from './locks.js'
-import { checkUpdates } from './updates.js'
+import type { Call, Injected } from '../history.ts'
+import { call, fault, found, killed, run, type Sketch, topologyWith } from './fixture.ts'
+import { checkLocks } from './locks.ts'
+import { checkUpdates } from './updates.ts'
 
 const LOST = 'ERR_HEARSAY_LOCK_LOST'
 const lock = (token: number, [start, began, done]: [number, number, number], result = 'ok') =>

@@ -5,14 +5,14 @@
 // - `lock` has `key`, and once granted `token`, and the times at which its function `began` and was `done`.
 // - `claim` has `key`, and `found` if it returned false. `report` is a claim with default options, or
 //   with `minMembers: 1` in a cluster without locks.
-import { replicatedMs } from '../features.js'
-import { type Call, callsOf, groupBy, type Run, successesOf } from '../history.js'
-import { LIMITS } from '../plan.js'
-import { ISOLATING, POWER_OFFS } from './core.js'
-import type { Facts } from './facts.js'
-import type { Loss } from './losses.js'
-import { touches } from './timeline.js'
-import type { Status, Verdict } from './verdict.js'
+import { replicatedMs } from '../features.ts'
+import { type Call, callsOf, groupBy, type Run, successesOf } from '../history.ts'
+import { LIMITS } from '../plan.ts'
+import { ISOLATING, POWER_OFFS } from './core.ts'
+import type { Facts } from './facts.ts'
+import type { Loss } from './losses.ts'
+import { touches } from './timeline.ts'
+import type { Status, Verdict } from './verdict.ts'
 
 const EXCLUSION = 'lock: mutual exclusion'
 const TOKEN = 'lock: fencing token'

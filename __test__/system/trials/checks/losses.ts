@@ -1,11 +1,11 @@
 // Decides when docs/reference/guarantees.md allows that data or the group of voters is lost. Only that cancels a check.
-import { recoveryMs, replicatedMs } from '../features.js'
-import { type Call, instant, NEVER, overlap, type Run, type Span, successesOf } from '../history.js'
-import { isAmong, LIMITS, RESTARTS } from '../plan.js'
-import { isSeed, podsOf, roundTripMs, wholePods } from '../topology.js'
-import { type Core, ISOLATING, POWER_OFFS } from './core.js'
-import { CONTACT_TRIPS, type Timeline, touches } from './timeline.js'
-import type { Status } from './verdict.js'
+import { recoveryMs, replicatedMs } from '../features.ts'
+import { type Call, instant, NEVER, overlap, type Run, type Span, successesOf } from '../history.ts'
+import { isAmong, LIMITS, RESTARTS } from '../plan.ts'
+import { isSeed, podsOf, roundTripMs, wholePods } from '../topology.ts'
+import { type Core, ISOLATING, POWER_OFFS } from './core.ts'
+import { CONTACT_TRIPS, type Timeline, touches } from './timeline.ts'
+import type { Status } from './verdict.ts'
 
 /** Faults that can hide an exit or a start from other members. */
 const HIDING = [...ISOLATING, 'starved']

@@ -1,7 +1,7 @@
 import test from 'ava'
-import type { Call, Run } from '../history.js'
-import { call, fault, found, killed, members, run } from './fixture.js'
-import { checkMessages } from './messages.js'
+import type { Call, Run } from '../history.ts'
+import { call, fault, found, killed, members, run } from './fixture.ts'
+import { checkMessages } from './messages.ts'
 
 const sent = (n: number) => call('broadcast', 'a', n, { n })
 const heard = (at: number, n: number, by = 'b') => call('heard', by, at, { n, from: 'a' })

@@ -6,10 +6,10 @@
 //   counts `n` lost broadcasts.
 // - `send`, `request`, `any` (a request to any member), `charge` (a request without an answer) and `query`
 //   carry their ID. A member that handles one records `ran` with that ID as `value`.
-import { type Call, callsOf, groupBy, NEVER, overlap, type Run, successesOf } from '../history.js'
-import type { Facts } from './facts.js'
-import { touches } from './timeline.js'
-import type { Status, Verdict } from './verdict.js'
+import { type Call, callsOf, groupBy, NEVER, overlap, type Run, successesOf } from '../history.ts'
+import type { Facts } from './facts.ts'
+import { touches } from './timeline.ts'
+import type { Status, Verdict } from './verdict.ts'
 
 /**
  * A broadcast is normally delivered within this time. A sender that exits earlier may not have sent it to all

@@ -1,8 +1,8 @@
 // Finds the times in which a feature did not work on a member, or its state was stale.
-import { type Feature, featureOf, featuresOf, recoveryMs } from '../features.js'
-import { type Call, callsOf, groupBy, type History, type Run, restedAt, type Span } from '../history.js'
-import { clocksOf, writesByKey } from './state.js'
-import type { Timeline } from './timeline.js'
+import { type Feature, featureOf, featuresOf, recoveryMs } from '../features.ts'
+import { type Call, callsOf, groupBy, type History, type Run, restedAt, type Span } from '../history.ts'
+import { clocksOf, writesByKey } from './state.ts'
+import type { Timeline } from './timeline.ts'
 
 /** What can be unavailable: a feature, or the arrival of other members' writes or deletes. */
 export type Service = Feature | 'writes' | 'deletes'

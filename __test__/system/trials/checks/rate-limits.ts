@@ -1,11 +1,11 @@
 // Checks rate limits. `hit` has `key`, the count `n` that it returned, and as `from` the member ID of the key's
 // owner on the caller's ring. No window closes during a run.
-import { type Call, callsOf, groupBy, overlap, type Span } from '../history.js'
-import { RESTARTS } from '../plan.js'
-import { roundTripBetween } from '../topology.js'
-import type { Facts } from './facts.js'
-import { type Timeline, touches } from './timeline.js'
-import type { Status, Verdict } from './verdict.js'
+import { type Call, callsOf, groupBy, overlap, type Span } from '../history.ts'
+import { RESTARTS } from '../plan.ts'
+import { roundTripBetween } from '../topology.ts'
+import type { Facts } from './facts.ts'
+import { type Timeline, touches } from './timeline.ts'
+import type { Status, Verdict } from './verdict.ts'
 
 const RATE_LIMITS = 'Rate limits'
 /** A hit waits this long for its key's owner on a LAN, and a new owner for the former one. */

@@ -1,6 +1,6 @@
 import test from 'ava'
-import { call, found } from './fixture.js'
-import { checkRings } from './rings.js'
+import { call, found } from './fixture.ts'
+import { checkRings } from './rings.ts'
 
 /** The members are letters, and `owner` has the one key. */
 const ring = (by: string, at: number, members: string, owner: string, version = members) =>

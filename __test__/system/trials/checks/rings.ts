@@ -1,8 +1,8 @@
 // Checks hash rings. `ring` is a member's ring after a change: its members as `items`, its version as `value`,
 // and the owners of some keys as `values`.
-import { type Call, callsOf } from '../history.js'
-import type { Facts } from './facts.js'
-import type { Verdict } from './verdict.js'
+import { type Call, callsOf } from '../history.ts'
+import type { Facts } from './facts.ts'
+import type { Verdict } from './verdict.ts'
 
 const RING = 'ring'
 

@@ -1,13 +1,13 @@
 // Checks sessions. A session's ID is that of its `login`. `logout` has it as `key`, as does `save`, which writes
 // the session again. All have in `sees` the members that the server did not even suspect. `sessions` lists a
 // server's IDs as `items`, and is `quiet` at the end, when the state has converged.
-import { SESSION_MS } from '../features.js'
-import { type Call, callsOf, groupBy, NEVER, type Run, successesOf } from '../history.js'
-import { isPlainRestart } from '../plan.js'
-import { skewMs } from '../topology.js'
-import type { Facts } from './facts.js'
-import { BESIDE_FAULT } from './leases.js'
-import type { Status, Verdict } from './verdict.js'
+import { SESSION_MS } from '../features.ts'
+import { type Call, callsOf, groupBy, NEVER, type Run, successesOf } from '../history.ts'
+import { isPlainRestart } from '../plan.ts'
+import { skewMs } from '../topology.ts'
+import type { Facts } from './facts.ts'
+import { BESIDE_FAULT } from './leases.ts'
+import type { Status, Verdict } from './verdict.ts'
 
 export const SESSIONS = 'Sessions'
 /** A change waits this long for a server on a LAN. After a timeout, changes skip it until it answers, and for at least `SKIP_MS`. */

@@ -1,8 +1,8 @@
 import test from 'ava'
-import type { Call } from '../history.js'
-import { checkCounters } from './counters.js'
-import { call, fault, found, judge, killed, run, type Sketch, topologyWith } from './fixture.js'
-import { checkState } from './state.js'
+import type { Call } from '../history.ts'
+import { checkCounters } from './counters.ts'
+import { call, fault, found, judge, killed, run, type Sketch, topologyWith } from './fixture.ts'
+import { checkState } from './state.ts'
 
 const set = (run: string, at: number, more?: Partial<Call>) => call('set', run, at, more)
 const remove = (run: string, at: number, found = true) => call('delete', run, at, { found })

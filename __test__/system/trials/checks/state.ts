@@ -7,10 +7,10 @@
 //   any more.
 // - `changed` is an event of a watcher, with `key`, the version as `value`, and the type as `from`. `mirror`
 //   has the `values` that these events add up to.
-import { type Call, callsOf, groupBy, type History, overlap, successesOf } from '../history.js'
-import { skewMs } from '../topology.js'
-import type { Facts } from './facts.js'
-import type { Verdict } from './verdict.js'
+import { type Call, callsOf, groupBy, type History, overlap, successesOf } from '../history.ts'
+import { skewMs } from '../topology.ts'
+import type { Facts } from './facts.ts'
+import type { Verdict } from './verdict.ts'
 
 const LAST_WRITER = 'Last writer wins'
 /**

@@ -1,7 +1,7 @@
 // Looks up what happened in a run: faults, exits, CPU starvation and member lists.
 //
 // `members` has the IDs of a process's live members as `items`, after each change.
-import { runningMs } from '../delays.js'
+import { runningMs } from '../delays.ts'
 import {
   type Call,
   callsOf,
@@ -12,9 +12,9 @@ import {
   overlap,
   type Run,
   type Span,
-} from '../history.js'
-import { isAmong } from '../plan.js'
-import { roundTripMs, type Topology } from '../topology.js'
+} from '../history.ts'
+import { isAmong } from '../plan.ts'
+import { roundTripMs, type Topology } from '../topology.ts'
 
 /** Within this time and these round trips, members have noticed that a process has started, exited or resumed. */
 export const [CONTACT_MS, CONTACT_TRIPS] = [3_000, 5]

@@ -2,11 +2,11 @@
 //
 // - `update` has `key`, `saw` with what its function received, `sees`, and `token` if it is fenced.
 // - `peek` has `key`, and the number `n` that `get` returned.
-import { type Call, callsOf, groupBy, overlap } from '../history.js'
-import { isAmong, LIMITS } from '../plan.js'
-import type { Facts } from './facts.js'
-import { touches } from './timeline.js'
-import type { Verdict } from './verdict.js'
+import { type Call, callsOf, groupBy, overlap } from '../history.ts'
+import { isAmong, LIMITS } from '../plan.ts'
+import type { Facts } from './facts.ts'
+import { touches } from './timeline.ts'
+import type { Verdict } from './verdict.ts'
 
 const ATOMIC = 'Atomic update'
 const FENCED = 'Fenced write'

@@ -1,10 +1,10 @@
 import test from 'ava'
-import type { Call, Injected } from '../history.js'
-import { checkChat } from './chat.js'
-import { checkErrors } from './errors.js'
-import { call, fault, found, judge, killed, members, run, type Sketch, topologyWith } from './fixture.js'
-import { checkRateLimits } from './rate-limits.js'
-import { checkSessions } from './sessions.js'
+import type { Call, Injected } from '../history.ts'
+import { checkChat } from './chat.ts'
+import { checkErrors } from './errors.ts'
+import { call, fault, found, judge, killed, members, run, type Sketch, topologyWith } from './fixture.ts'
+import { checkRateLimits } from './rate-limits.ts'
+import { checkSessions } from './sessions.ts'
 
 type Histories = Record<string, Sketch | Call[]>
 type Violations = [RegExp, Sketch | Call[]][]

@@ -1,7 +1,7 @@
 // `npm run test:system -- scenes [--rounds 8] [--seed 1]`: provokes races that need a quiet cluster or exact
 // timing. Exits with 1 after a violation.
 import { parseArgs } from 'node:util'
-import { seeded } from '../../../support/seeded.js'
+import { seeded } from '../../../support/seeded.ts'
 
 type Figures = Record<string, number>
 type Scene = (draw: (below: number) => number, figures: Figures) => Promise<string[]>

@@ -6,11 +6,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import { cache } from '../../../../ts/cache/index.js'
-import { Cluster, type ClusterOptions } from '../../../../ts/index.js'
-import { faults } from '../../../../ts/testing.js'
-import { bundle } from '../../../support/bundle.js'
-import { until } from '../../../support/until.js'
+import { cache } from '../../../../ts/cache/index.ts'
+import { Cluster, type ClusterOptions } from '../../../../ts/index.ts'
+import { faults } from '../../../../ts/testing.ts'
+import { bundle } from '../../../support/bundle.ts'
+import { until } from '../../../support/until.ts'
 
 const { wallClock } = (await import('../wall-clock.mjs' as string)) as {
   wallClock(directory: string): { env: object; setAhead(pid: number, seconds: number): void } | undefined

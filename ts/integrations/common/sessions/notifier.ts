@@ -7,15 +7,15 @@
 // peers have acknowledged that, and until it has read the changes that have arrived.
 // `docs/protocol/failure-detection.md#known-limits` has the cases in which it still serves an old session.
 
-import type { AnyCluster } from '../../../any-cluster.js'
-import type { Member } from '../../../common/member.js'
-import { classifyFailure, isAbsent } from '../../../common/peer-failure.js'
-import { maySkip, type Responsiveness } from '../../../common/responsiveness.js'
-import { after, afterPendingReads, setImmediate } from '../../../common/timers.js'
-import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../../internals.js'
-import { peerFeedOf } from '../../../members/peer-feed.js'
-import { optionalResponder } from '../../../messages/optional-responder.js'
-import type { Namespace } from '../../../namespace.js'
+import type { AnyCluster } from '../../../any-cluster.ts'
+import type { Member } from '../../../common/member.ts'
+import { classifyFailure, isAbsent } from '../../../common/peer-failure.ts'
+import { maySkip, type Responsiveness } from '../../../common/responsiveness.ts'
+import { after, afterPendingReads, setImmediate } from '../../../common/timers.ts'
+import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../../internals.ts'
+import { peerFeedOf } from '../../../members/peer-feed.ts'
+import { optionalResponder } from '../../../messages/optional-responder.ts'
+import type { Namespace } from '../../../namespace.ts'
 
 export const CHANGE_TOPIC = 'written'
 /** How long a change waits on a LAN for a server's acknowledgement, unless the caller sets a timeout. */

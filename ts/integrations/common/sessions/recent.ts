@@ -1,11 +1,11 @@
-import { isRunning, mayBePaused, writeIgnoringQuotas } from '../../../addon/natives.js'
-import type { AnyCluster } from '../../../any-cluster.js'
-import { BoundedMap } from '../../../common/bounded.js'
-import { attempt } from '../../../common/errors.js'
-import { after, performance, type Timer } from '../../../common/timers.js'
-import { fallbacksOf, limitReporterOf } from '../../../internals.js'
-import { MARKER_GRACE_MS, type SessionReplica } from './replica.js'
-import { hasNewerContent, outranks, type Rank, type StoredSession } from './stored.js'
+import { isRunning, mayBePaused, writeIgnoringQuotas } from '../../../addon/natives.ts'
+import type { AnyCluster } from '../../../any-cluster.ts'
+import { BoundedMap } from '../../../common/bounded.ts'
+import { attempt } from '../../../common/errors.ts'
+import { after, performance, type Timer } from '../../../common/timers.ts'
+import { fallbacksOf, limitReporterOf } from '../../../internals.ts'
+import { MARKER_GRACE_MS, type SessionReplica } from './replica.ts'
+import { hasNewerContent, outranks, type Rank, type StoredSession } from './stored.ts'
 
 /** Capacity of the cache of session changes, in characters. */
 const CHANGE_CACHE_CHARS_MAX = 16_000_000

@@ -1,13 +1,13 @@
-import { writeIgnoringQuotas } from '../../../addon/natives.js'
-import { Reader } from '../../../addon/reader.js'
-import type { AnyCluster } from '../../../any-cluster.js'
-import { JsonText } from '../../../common/codec.js'
-import { attempt, callAddon } from '../../../common/errors.js'
-import { isString } from '../../../common/shapes.js'
-import { TTL_MAX_MS } from '../../../common/ttl.js'
-import type { Inbound } from '../../../messages/inbound.js'
-import { hostOf, type State } from '../../../state/state.js'
-import { keyPages } from '../pages.js'
+import { writeIgnoringQuotas } from '../../../addon/natives.ts'
+import { Reader } from '../../../addon/reader.ts'
+import type { AnyCluster } from '../../../any-cluster.ts'
+import { JsonText } from '../../../common/codec.ts'
+import { attempt, callAddon } from '../../../common/errors.ts'
+import { isString } from '../../../common/shapes.ts'
+import { TTL_MAX_MS } from '../../../common/ttl.ts'
+import type { Inbound } from '../../../messages/inbound.ts'
+import { hostOf, type State } from '../../../state/state.ts'
+import { keyPages } from '../pages.ts'
 import {
   decodeRank,
   encodeFields,
@@ -15,7 +15,7 @@ import {
   isStoredSession,
   type Rank,
   type StoredSession,
-} from './stored.js'
+} from './stored.ts'
 
 /** State key prefixes for sessions, and for the markers of destroyed sessions and replaced generations. */
 const SESSION_PREFIX = '+'

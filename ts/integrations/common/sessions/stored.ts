@@ -1,10 +1,10 @@
 // The stored form of a session: how its versions rank, and when it expires.
 
 import { randomInt } from 'node:crypto'
-import { show } from '../../../common/check.js'
-import { HearsayError } from '../../../common/errors.js'
-import { isObject } from '../../../common/shapes.js'
-import { applicationEpochMs, epochMs } from '../../../common/timers.js'
+import { show } from '../../../common/check.ts'
+import { HearsayError } from '../../../common/errors.ts'
+import { isObject } from '../../../common/shapes.ts'
+import { applicationEpochMs, epochMs } from '../../../common/timers.ts'
 
 /** A smaller difference between the two clocks can be the time between their readings. */
 const FAKE_DATE_MIN_MS = 100

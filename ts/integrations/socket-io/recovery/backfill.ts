@@ -1,7 +1,7 @@
-import { performance, sleep } from '../../../common/timers.js'
-import type { PacketLog, Replay } from './packet-log.js'
-import type { Peers, RecoveryPeer } from './peers.js'
-import type { DisconnectedSession } from './wire.js'
+import { performance, sleep } from '../../../common/timers.ts'
+import type { PacketLog, Replay } from './packet-log.ts'
+import type { Peers, RecoveryPeer } from './peers.ts'
+import type { DisconnectedSession } from './wire.ts'
 
 /** Maximum number of servers from which the same packets are requested. */
 const SOURCES_MAX = 3

@@ -1,4 +1,4 @@
-import { after, queueMicrotask } from '../../../common/timers.js'
+import { after, queueMicrotask } from '../../../common/timers.ts'
 
 /** The size at which a batch is sent without further delay, in characters of namespaces and IDs. */
 const BATCH_CHARS_MAX = 4_000

@@ -1,7 +1,7 @@
-import { BoundedMap } from '../../../common/bounded.js'
-import type { PacketLog, Replay } from './packet-log.js'
-import { Trail } from './trail.js'
-import { type DisconnectedSession, ID_LENGTH_MAX } from './wire.js'
+import { BoundedMap } from '../../../common/bounded.ts'
+import type { PacketLog, Replay } from './packet-log.ts'
+import { Trail } from './trail.ts'
+import { type DisconnectedSession, ID_LENGTH_MAX } from './wire.ts'
 
 /** Maximum number of senders for which a recovered client can be ahead of this server. */
 const SENDERS_MAX = 10_000

@@ -12,11 +12,11 @@
 // way: a client sends back just its session ID and its offset, and a new session ID would make `recovered`
 // false.
 
-import { performance } from '../../../common/timers.js'
-import { ClosedServer } from './handover.js'
-import type { Peers } from './peers.js'
-import type { Silence } from './polls.js'
-import type { SessionStore, StoredSession } from './session-store.js'
+import { performance } from '../../../common/timers.ts'
+import { ClosedServer } from './handover.ts'
+import type { Peers } from './peers.ts'
+import type { Silence } from './polls.ts'
+import type { SessionStore, StoredSession } from './session-store.ts'
 
 /** Checks that no other server has restored a handed-over session, and decides which silent servers to skip. */
 export class CopyCheck {

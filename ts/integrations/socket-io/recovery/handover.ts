@@ -1,7 +1,7 @@
-import { performance } from '../../../common/timers.js'
-import type { DeliveryOrder, LogEntry } from './packet-log.js'
-import { HANDOVER_PACKETS_MAX } from './trail.js'
-import type { PacketNumbers, SavedSession, SessionHandover } from './wire.js'
+import { performance } from '../../../common/timers.ts'
+import type { DeliveryOrder, LogEntry } from './packet-log.ts'
+import { HANDOVER_PACKETS_MAX } from './trail.ts'
+import type { PacketNumbers, SavedSession, SessionHandover } from './wire.ts'
 
 /** Builds the handover of a server's sessions. */
 export function createHandover(source: DeliveryOrder, sessions: SavedSession[]): SessionHandover {

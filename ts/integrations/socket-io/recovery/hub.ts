@@ -1,18 +1,18 @@
-import { BoundedMap } from '../../../common/bounded.js'
-import { attempt } from '../../../common/errors.js'
-import { classifyFailure } from '../../../common/peer-failure.js'
-import type { LimitReached } from '../../../common/reached-limits.js'
-import type { RoundTrips } from '../../../common/round-trips.js'
-import { connectionless } from '../../../messages/connectionless.js'
-import type { Inbound } from '../../../messages/inbound.js'
-import type { Namespace } from '../../../namespace.js'
-import { isPart } from '../../common/parts.js'
-import { type DirectSender, MessageReader } from '../large-messages.js'
-import type { MemberLiveness } from '../liveness.js'
-import { EventLoopPacer } from '../turns.js'
-import type { Announcement } from '../wire.js'
-import { Batcher } from './batcher.js'
-import { Poller } from './polls.js'
+import { BoundedMap } from '../../../common/bounded.ts'
+import { attempt } from '../../../common/errors.ts'
+import { classifyFailure } from '../../../common/peer-failure.ts'
+import type { LimitReached } from '../../../common/reached-limits.ts'
+import type { RoundTrips } from '../../../common/round-trips.ts'
+import { connectionless } from '../../../messages/connectionless.ts'
+import type { Inbound } from '../../../messages/inbound.ts'
+import type { Namespace } from '../../../namespace.ts'
+import { isPart } from '../../common/parts.ts'
+import { type DirectSender, MessageReader } from '../large-messages.ts'
+import type { MemberLiveness } from '../liveness.ts'
+import { EventLoopPacer } from '../turns.ts'
+import type { Announcement } from '../wire.ts'
+import { Batcher } from './batcher.ts'
+import { Poller } from './polls.ts'
 import {
   type DisconnectedSession,
   isCopyRequest,
@@ -26,7 +26,7 @@ import {
   type Restore,
   type SessionQuery,
   type SessionRequest,
-} from './wire.js'
+} from './wire.ts'
 
 /** Topic on which a server requests the session of a client that has reconnected from another server. */
 export const SESSIONS_TOPIC = 'sessions'

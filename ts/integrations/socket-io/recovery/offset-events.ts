@@ -1,6 +1,6 @@
-import { performance } from '../../../common/timers.js'
-import type { LoggedPacket, PacketLog } from './packet-log.js'
-import type { RecoveryHost } from './peers.js'
+import { performance } from '../../../common/timers.ts'
+import type { LoggedPacket, PacketLog } from './packet-log.ts'
+import type { RecoveryHost } from './peers.ts'
 
 const OFFSET_EVENT = 'hearsay:offset'
 /** How long clients share one event. It must stay in the log, in case a client's connection loses it. */

@@ -1,6 +1,6 @@
-import { clearInterval, setInterval } from '../../../common/timers.js'
-import { Batcher } from './batcher.js'
-import type { SessionQuery } from './wire.js'
+import { clearInterval, setInterval } from '../../../common/timers.ts'
+import { Batcher } from './batcher.ts'
+import type { SessionQuery } from './wire.ts'
 
 /** The interval between the requests that a mass reconnect sends to each member. */
 const BATCH_INTERVAL_MS = 10

@@ -1,6 +1,6 @@
-import { nextTick } from '../../../common/timers.js'
-import type { ServerSocket } from './connections.js'
-import type { Recovery } from './recovery.js'
+import { nextTick } from '../../../common/timers.ts'
+import type { ServerSocket } from './connections.ts'
+import type { Recovery } from './recovery.ts'
 
 /** The internal methods of a Socket.IO namespace that mark the end of a socket. */
 export interface SocketLifecycle {

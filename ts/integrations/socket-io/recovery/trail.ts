@@ -3,8 +3,8 @@
 // replay, or the packets before its last room change, so the trail keeps those separately. Recovery fails if
 // the client has lost more than the trail keeps.
 
-import { performance } from '../../../common/timers.js'
-import type { DeliveryOrder, LogEntry, PacketLog } from './packet-log.js'
+import { performance } from '../../../common/timers.ts'
+import type { DeliveryOrder, LogEntry, PacketLog } from './packet-log.ts'
 import {
   type DisconnectedSession,
   offsetOf,
@@ -13,7 +13,7 @@ import {
   type SavedSession,
   type SavedTrail,
   type TrailSection,
-} from './wire.js'
+} from './wire.ts'
 
 /** A trail remembers at least 16 lost packets, and the client's offset before them. It is trimmed at twice this length. */
 const TRAIL_LENGTH = 17

@@ -1,1 +1,0 @@
-export function compileModules(directories: string[], target: string): Promise<void>
