@@ -137,6 +137,7 @@ fn spread_voters(coordinator: MemberId, pool: &[VoterCandidate], may_retire: boo
     }
     let mut ids: Vec<MemberId> = next.iter().map(|candidate| candidate.id).collect();
     ids.sort_unstable();
+    debug_assert!(ids.contains(&coordinator), "the coordinator must remain a voter");
     ids
 }
 

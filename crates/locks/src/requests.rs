@@ -71,6 +71,7 @@ pub struct RequestTable {
 
 impl RequestTable {
     pub fn put(&mut self, id: u64, request: Request) {
+        debug_assert!(!self.all.contains_key(&id), "the request number is in use");
         if matches!(request.state, RequestState::Held { .. }) {
             self.held.insert(id);
         }
@@ -93,6 +94,12 @@ impl RequestTable {
         }
         self.waiting.remove(&(request.until, id));
         self.checksum = self.checksum.wrapping_sub(request.checksum_part(id));
+        debug_assert!(
+            self.held.len() + self.waiting.len() <= self.all.len(),
+            "an index lists a removed request"
+        );
+        debug_assert!(self.in_flight <= self.unacked.len(), "an acknowledged request counts as in flight");
+        debug_assert!(!self.all.is_empty() || self.checksum == 0, "the checksum counts a removed request");
         Some(request)
     }
 

@@ -40,6 +40,7 @@ impl TokenHistory {
         {
             self.tokens.remove(&oldest);
         }
+        debug_assert_eq!(self.tokens.len(), self.order.len(), "the index must have one token per lock");
     }
 
     /// Returns the remembered tokens that are at least `least`, as entries for a SYNC message to the

@@ -324,8 +324,11 @@ impl Term {
     pub fn is_quorum(&self, gone: &BTreeSet<MemberId>, have: impl Fn(MemberId) -> bool) -> bool {
         let rest = || self.voters.iter().copied().filter(|voter| !gone.contains(voter));
         let (all, yes) = (rest().count(), rest().filter(|voter| have(*voter)).count());
-        yes * 2 > all
-            || yes > 0 && yes * 2 == all && !gone.contains(&self.coordinator) && have(self.coordinator)
+        if yes * 2 != all {
+            return yes * 2 > all;
+        }
+        let has_coordinator = || !gone.contains(&self.coordinator) && have(self.coordinator);
+        yes > 0 && has_coordinator()
     }
 }
 
@@ -360,8 +363,12 @@ pub struct LastVote {
 impl LastVote {
     /// Whether the instance accepted no term later than `term`.
     pub(crate) fn accepted_nothing_after(&self, term: &Term) -> bool {
+        if self.number == 0 {
+            return true;
+        }
         let is_same = self.number == term.number && !self.accepted;
-        self.number == 0 || self.group == term.group && (self.number < term.number || is_same)
+        let is_not_later = self.number < term.number || is_same;
+        self.group == term.group && is_not_later
     }
 }
 

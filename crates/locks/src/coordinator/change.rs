@@ -76,17 +76,28 @@ impl Coordinator {
         }
     }
 
-    /// The desired set of voters, if it differs from the current one.
-    fn wanted_voters(&mut self, context: &Context<'_>) -> Option<Vec<MemberId>> {
-        let Context { now, term, eligibility, .. } = *context;
-        let live = term.voters.iter().filter(|id| context.is_alive(**id)).count();
-        let is_intact = live == term.voters.len();
-        if is_intact && live >= SAFE_VOTERS_MIN && now < self.next_voter_review_at {
+    /// The desired set of voters, if it differs from the current one. Otherwise postpones the next search.
+    fn review_voters(&mut self, context: &Context<'_>) -> Option<Vec<MemberId>> {
+        let live = context.term.voters.iter().filter(|id| context.is_alive(**id)).count();
+        let is_healthy = live == context.term.voters.len() && live >= SAFE_VOTERS_MIN;
+        if is_healthy && context.now < self.next_voter_review_at {
             return None;
         }
+        let wanted = self.wanted_voters(context, live);
+        if wanted == context.term.voters {
+            self.next_voter_review_at = context.now + VOTER_REVIEW_INTERVAL;
+            return None;
+        }
+        Some(wanted)
+    }
+
+    /// The voters that the next term should have (`L12`). `live` is the number of live voters.
+    fn wanted_voters(&self, context: &Context<'_>, live: usize) -> Vec<MemberId> {
+        let Context { now, term, eligibility, .. } = *context;
         let may_vote = |id: &MemberId, p: &Peer| {
             let is_urgent = live < SAFE_VOTERS_MIN && !eligibility.unwatched.contains(id);
-            (is_urgent || p.since + VOTER_SETTLE_DELAY <= now)
+            let has_settled = is_urgent || p.since + VOTER_SETTLE_DELAY <= now;
+            has_settled
                 && !p.is_leaving
                 && !eligibility.is_unsynced(now, *id)
                 && self.unresponsive.get(id).is_none_or(|until| now >= *until)
@@ -99,23 +110,23 @@ impl Coordinator {
         let mut pool: Vec<VoterCandidate> =
             candidates.chain([eligibility.candidate(context.me, 0, true)]).collect();
         let is_steady = |id: &MemberId| context.peers.get(id).is_none_or(|p| !p.is_leaving);
-        let may_retire = is_intact && term.voters.iter().all(is_steady);
+        let may_retire = live == term.voters.len() && term.voters.iter().all(is_steady);
         let mut wanted = next_voters(context.me, &pool, may_retire);
         if context.adds_to_stale_majority(&wanted) {
             pool.retain(|candidate| candidate.is_voter || !eligibility.is_stale(now, candidate.id));
             wanted = next_voters(context.me, &pool, may_retire);
         }
-        if wanted == term.voters {
-            self.next_voter_review_at = now + VOTER_REVIEW_INTERVAL;
-            return None;
-        }
-        Some(wanted)
+        wanted
     }
 
     /// Whether no current voter can be surprised by a change of voters (`L13`). Each voter must have
     /// confirmed the change (which `replied` tests), have exited, or have been silent for `config.hold`. An
     /// exit that is only presumed does not count, because that voter may still be running.
     fn all_voters_informed(&self, context: &Context<'_>, replied: impl Fn(&VoterProgress) -> bool) -> bool {
+        debug_assert!(
+            context.term.voters.iter().all(|id| self.progress.contains_key(id)),
+            "a voter is not tracked"
+        );
         if context.config.experiment_disables(LockRule::AgreedChange) {
             return true;
         }
@@ -133,8 +144,9 @@ impl Coordinator {
         if context.is_leaving {
             // This coordinator is leaving, so its successor will choose the voters.
             self.change = None;
+            return None;
         }
-        if context.is_proposing || context.is_leaving || !self.has_lease(context) {
+        if context.is_proposing || !self.has_lease(context) {
             return None;
         }
         let term = context.term;
@@ -195,9 +207,11 @@ impl Coordinator {
 
     /// Whether `id` is a voter already, or has agreed to become one and has the full cluster state.
     fn is_ready_to_vote(&self, context: &Context<'_>, id: MemberId) -> bool {
-        context.term.voters.contains(&id)
-            || !context.eligibility.is_unsynced(context.now, id)
-                && self.progress.get(&id).is_some_and(|s| s.agrees_to_change)
+        if context.term.voters.contains(&id) {
+            return true;
+        }
+        let has_agreed = self.progress.get(&id).is_some_and(|s| s.agrees_to_change);
+        has_agreed && !context.eligibility.is_unsynced(context.now, id)
     }
 
     /// Whether each proposed voter is ready, and the current voters know of the change.
@@ -209,8 +223,8 @@ impl Coordinator {
     /// Whether an agreed change must wait until the lock holders are acknowledged. A new term makes each holder
     /// report its locks again, and after a failover far holders have too little of their leases left for that.
     fn awaits_holders(&self, context: &Context<'_>, change: &VoterChange) -> bool {
-        (self.recovery.is_some() || !self.pending_acks.is_empty())
-            && context.now < change.since + context.voter_timeout(0, 2)
+        let are_holders_waiting = self.recovery.is_some() || !self.pending_acks.is_empty();
+        are_holders_waiting && context.now < change.since + context.voter_timeout(0, 2)
     }
 
     /// The proposed voters that are not ready, except those that have caught up since their invitation.
@@ -254,7 +268,7 @@ impl Coordinator {
     fn begin_change_if_needed(&mut self, context: &Context<'_>, dissolves_group: bool) {
         // While a new group still checks that it has a majority (its probation, `L23`), keep the voters. New
         // voters would not know that this check is unfinished.
-        let wanted = if context.is_blocked_by_probation { None } else { self.wanted_voters(context) };
+        let wanted = if context.is_blocked_by_probation { None } else { self.review_voters(context) };
         let Some(voters) = (if dissolves_group { Some(vec![context.me]) } else { wanted }) else { return };
         for progress in self.progress.values_mut() {
             progress.agrees_to_change = false;

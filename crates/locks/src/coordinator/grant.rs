@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use hearsay_base::MemberId;
 
-use super::session::{checksum_part, session_ttl};
+use super::session::{Session, checksum_part};
 use super::{Context, Coordinator};
 use crate::message::Body;
 use crate::types::*;
@@ -69,6 +69,7 @@ impl Coordinator {
     pub(super) fn set_holder(&mut self, key: LockKey, holder: Option<Holder>) {
         let Some(lock) = self.locks.get_mut(&key) else { return };
         let (before, after) = (lock.holder.take(), holder);
+        debug_assert!(before.is_none() || after.is_none(), "the lock already has a holder");
         for (holder, holds) in [(&before, false), (&after, true)] {
             if let Some(holder) = holder
                 && let Some(session) = self.sessions.get_mut(&holder.member)
@@ -83,13 +84,32 @@ impl Coordinator {
     }
 
     fn may_grant(&self, context: &Context<'_>, lease_until: Time) -> bool {
-        context.now < lease_until
-            && !context.is_leaving
-            && !context.is_dissolving
-            && self.recovery.is_none()
-            && self.outgoing_merge.is_none()
-            && self.incoming_merge.is_none()
-            && self.next_token < context.term.base + context.config.tokens
+        if context.now >= lease_until || context.is_leaving {
+            return false;
+        }
+        // Holders of earlier coordinators may not have reported their locks yet (`L9`).
+        if self.recovery.is_some() {
+            return false;
+        }
+        // A merge must first order the tokens of the two groups (`L18`).
+        let is_merging = self.outgoing_merge.is_some() || self.incoming_merge.is_some();
+        if is_merging || context.is_dissolving {
+            return false;
+        }
+        // Further tokens belong to the next term (`L11`).
+        self.next_token < context.term.base + context.config.tokens
+    }
+
+    fn issue_token(&mut self, context: &Context<'_>) -> u64 {
+        let (token, base) = (self.next_token, context.term.base);
+        debug_assert!(self.has_lease(context), "a grant needs a valid lease");
+        debug_assert!(self.recovery.is_none(), "a grant must wait for the earlier holders");
+        debug_assert!(
+            (base..base + context.config.tokens).contains(&token),
+            "the token is outside its term's range"
+        );
+        self.next_token += 1;
+        token
     }
 
     /// Grants the free locks that members are waiting for. Skips the scan if the last one was recent, and
@@ -144,10 +164,7 @@ impl Coordinator {
                 continue;
             };
             if member != context.me {
-                // The request may have waited for the voters to store the holder list.
-                let silence_max =
-                    WAITER_SILENCE_MAX + context.voter_timeout(0, 1).min(context.config.beat / 2);
-                if context.now > session.received_at + silence_max {
+                if needs_liveness_check(context, session) {
                     let round_trip = context.round_trips.to(member);
                     let since = *lock.called_at.get_or_insert(context.now);
                     if context.now >= since + round_trip.timeout_micros(WAITER_RESPONSE_TIMEOUT, 3) {
@@ -163,7 +180,7 @@ impl Coordinator {
                     }
                     return;
                 }
-                if session.listed_since_version.is_none_or(|list| list > committed)
+                if !session.is_listed_in(committed)
                     && !context.config.experiment_disables(LockRule::HolderList)
                 {
                     return self.add_to_holder_list(member);
@@ -173,10 +190,9 @@ impl Coordinator {
             }
             lock.queue.pop_front();
             lock.called_at = None;
-            let token = self.next_token;
-            self.next_token += 1;
-            session.expires_at = session.expires_at.max(session.received_at + session_ttl(context.config));
+            session.extend_lease(context.config);
             let at = session.client_time;
+            let token = self.issue_token(context);
             let confirm = requester != Some((member, request));
             let unconfirmed = confirm.then_some((context.now, 0));
             self.set_holder(key, Some(Holder { member, request, token, unconfirmed }));
@@ -193,8 +209,9 @@ impl Coordinator {
 
     /// Resends unconfirmed grants, with exponential backoff.
     pub(super) fn resend_grants(&mut self, context: &mut Context<'_>) {
-        let is_due = context.now >= self.resent_at + scan_interval(self.unconfirmed.len());
-        if self.unconfirmed.is_empty() || !is_due || !self.has_lease(context) {
+        let next_scan_at = self.resent_at + scan_interval(self.unconfirmed.len());
+        let is_due = !self.unconfirmed.is_empty() && context.now >= next_scan_at;
+        if !is_due || !self.has_lease(context) {
             return;
         }
         self.resent_at = context.now;
@@ -219,7 +236,7 @@ impl Coordinator {
             }
             *count += 1;
             holder.unconfirmed = Some((context.now, times + 1));
-            session.expires_at = session.expires_at.max(session.received_at + session_ttl(context.config));
+            session.extend_lease(context.config);
             let (request, token) = (holder.request, holder.token);
             context
                 .send(holder.member, Body::Grant { at: session.client_time, request, token, confirm: true });
@@ -236,6 +253,13 @@ impl Coordinator {
             self.unconfirmed.remove(key);
         }
     }
+}
+
+/// Whether a waiting member has been silent for so long that it must answer a CALL before its grant (`L5`).
+fn needs_liveness_check(context: &Context<'_>, session: &Session) -> bool {
+    // The request may have waited for the voters to store the holder list.
+    let silence_max = WAITER_SILENCE_MAX + context.voter_timeout(0, 1).min(context.config.beat / 2);
+    context.now > session.received_at + silence_max
 }
 
 /// Minimum interval between two scans for pending grants, given the number of locks to scan.

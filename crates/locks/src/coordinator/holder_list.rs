@@ -40,25 +40,28 @@ impl Coordinator {
 
     /// The newest version of the holder list that a quorum has, like the commit index of Raft.
     pub fn committed_list_version(&self, context: &Context<'_>) -> u64 {
-        let none_gone = BTreeSet::new();
+        let lists: BTreeSet<u64> =
+            self.progress.values().map(|s| s.list_version).chain([self.list_version]).collect();
+        lists.into_iter().rev().find(|list| self.is_list_committed(context, *list)).unwrap_or(0)
+    }
+
+    fn is_list_committed(&self, context: &Context<'_>, version: u64) -> bool {
+        let has_list =
+            |id| id == context.me || self.progress.get(&id).is_some_and(|s| s.list_version >= version);
+        if !context.term.is_quorum(&BTreeSet::new(), has_list) {
+            return false;
+        }
+        if context.term.voters.len() != 2 {
+            return true;
+        }
         // With two voters, the coordinator is a quorum by itself, but the list must still reach the other
         // voter. If the coordinator exits, the other voter takes over with its own copy of the list. That
         // copy must be complete for as long as the other voter may believe that it is still a voter (`L8`).
-        let may_lack = |v: MemberId, s: &VoterProgress| {
-            context.term.voters.len() == 2 && context.now < s.ack_received_at + context.hold_wait(v)
+        let may_take_over = |id| {
+            let is_certain = |s: &VoterProgress| context.now < s.ack_received_at + context.hold_wait(id);
+            !context.has_exited(id) && self.progress.get(&id).is_some_and(is_certain)
         };
-        let has = |list: u64| {
-            let knows = |v: MemberId| {
-                v == context.me || self.progress.get(&v).is_some_and(|s| s.list_version >= list)
-            };
-            let lacks = |v: &MemberId| {
-                !knows(*v) && !context.has_exited(*v) && self.progress.get(v).is_some_and(|s| may_lack(*v, s))
-            };
-            context.term.is_quorum(&none_gone, knows) && !context.term.voters.iter().any(lacks)
-        };
-        let lists: BTreeSet<u64> =
-            self.progress.values().map(|s| s.list_version).chain([self.list_version]).collect();
-        lists.into_iter().rev().find(|list| has(*list)).unwrap_or(0)
+        context.term.voters.iter().all(|id| has_list(*id) || !may_take_over(*id))
     }
 
     /// Adds a member to the list of possible lock holders. A quorum of voters must store the new list before

@@ -66,7 +66,12 @@ impl Coordinator {
 
     /// [`Coordinator::lease_until`] in the term of `context`.
     pub(super) fn lease_end(&self, context: &Context<'_>) -> Time {
-        self.lease_until(context.me, context.term, context.config, context.agreed.lease)
+        let until = self.lease_until(context.me, context.term, context.config, context.agreed.lease);
+        debug_assert!(
+            until == Time::MAX || until <= context.now + context.config.lease,
+            "the lease starts in the future"
+        );
+        until
     }
 
     pub fn has_lease(&self, context: &Context<'_>) -> bool {
@@ -82,15 +87,19 @@ impl Coordinator {
 
     /// Whether the lease has expired, or is too short for a lock that the coordinator itself waits for.
     fn lacks_lease(&self, context: &Context<'_>) -> bool {
+        let until = self.lease_end(context);
+        if context.now >= until {
+            return true;
+        }
+        if Coordinator::lease_covers_own_lock(context, until) {
+            return false;
+        }
         let is_mine = |key: &LockKey| {
             let first = self.locks.get(key).and_then(|lock| lock.queue.front());
             first.is_some_and(|(member, _)| *member == context.me)
         };
-        let until = self.lease_end(context);
         let waits = |s: &Session| s.requests.len() > s.held_count;
-        let waits =
-            || self.sessions.get(&context.me).is_some_and(waits) && self.grantable_keys.iter().any(is_mine);
-        context.now >= until || !Coordinator::lease_covers_own_lock(context, until) && waits()
+        self.sessions.get(&context.me).is_some_and(waits) && self.grantable_keys.iter().any(is_mine)
     }
 
     /// Handles a voter's ack of a lease renewal (RENEWED). `sent` and `steady` are echoed from the renewal,
@@ -114,14 +123,52 @@ impl Coordinator {
             !steady && self.change.as_ref().is_some_and(|change| sent >= change.since);
     }
 
+    fn lacks_newest_list(&self, voter: &VoterProgress) -> bool {
+        self.knows_holders() && voter.list_version < self.list_version
+    }
+
+    /// Whether to send `voter` a RENEW now. `renew` is the interval while locks are in use, and `steady` means
+    /// that no change of voters is planned.
+    fn is_renewal_due(
+        &self,
+        context: &Context<'_>,
+        voter: &VoterProgress,
+        renew: Time,
+        steady: bool,
+    ) -> bool {
+        if self.no_lease_since.is_some_and(|since| voter.renew_sent_at < since) {
+            return true;
+        }
+        let lacks_list = self.lacks_newest_list(voter);
+        let has_new_list = lacks_list && voter.sent_list_version < self.list_version;
+        let has_new_plan = voter.sent_no_change != steady;
+        let awaits_echo = voter.voter_time > 0 && !voter.confirmed;
+        let has_news = has_new_list || has_new_plan || awaits_echo;
+        let has_answered = voter.acked_sent_at >= voter.renew_sent_at;
+        if has_news && has_answered {
+            return true;
+        }
+        let must_agree = !steady && !voter.agrees_to_change;
+        let is_ack_needed = self.no_lease_since.is_some() || must_agree || lacks_list;
+        let interval = if is_ack_needed {
+            context.config.retry
+        } else if self.is_busy() || voter.sent_locks_in_use {
+            renew
+        } else {
+            context.agreed.hold / 3
+        };
+        context.now >= voter.renew_sent_at + interval
+    }
+
     /// Sends lease renewals (RENEW) to the voters: periodically, and immediately if pending work needs their
     /// acks.
     pub fn send_lease_renewals(&mut self, context: &mut Context<'_>) {
         let busy = self.is_busy();
-        if !(self.lacks_lease(context) && busy && self.needs_lease()) {
-            self.no_lease_since = None;
-        } else {
+        let has_work = busy && self.needs_lease();
+        if has_work && self.lacks_lease(context) {
             self.no_lease_since.get_or_insert(context.now);
+        } else {
+            self.no_lease_since = None;
         }
         // A coordinator that has proposed the next term must not renew its lease in the current term.
         if context.is_proposing {
@@ -139,17 +186,7 @@ impl Coordinator {
         let renew =
             context.agreed.renew.saturating_sub(context.voter_timeout(0, 1)).max(context.agreed.renew / 3);
         let due = |s: &VoterProgress| {
-            let behind = knows && s.list_version < self.list_version;
-            let lacks = self.no_lease_since.is_some() || !steady && !s.agrees_to_change || behind;
-            let answered = s.acked_sent_at >= s.renew_sent_at;
-            let confirms = s.voter_time > 0 && !s.confirmed;
-            let has_update =
-                s.sent_list_version < self.list_version && behind || s.sent_no_change != steady || confirms;
-            let since = self.no_lease_since.is_some_and(|since| s.renew_sent_at < since);
-            let soon = busy || s.sent_locks_in_use;
-            let every = if soon { renew } else { context.agreed.hold / 3 };
-            let next = s.renew_sent_at + if lacks { context.config.retry } else { every };
-            (context.now >= next || answered && has_update || since).then_some(behind)
+            self.is_renewal_due(context, s, renew, steady).then(|| self.lacks_newest_list(s))
         };
         let targets =
             self.progress.iter().filter(|(id, _)| **id != context.me && !context.counts_as_exited(**id));

@@ -58,6 +58,7 @@ impl Coordinator {
     }
 
     pub fn tick_merge(&mut self, context: &mut Context<'_>) {
+        debug_assert!(self.incoming_merge.is_none() || self.outgoing_merge.is_none(), "two merges overlap");
         if let Some(IncomingMerge { above, from }) = self.incoming_merge
             && self.next_token > above
         {

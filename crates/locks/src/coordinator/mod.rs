@@ -224,17 +224,22 @@ impl Coordinator {
 
     /// When the next tick is due, given the time of the last one.
     pub fn deadline(&self, ticked_at: Time) -> Time {
-        let waits = self.needs_lease()
+        if self.has_urgent_work() {
+            ticked_at + SESSION_CHECK_INTERVAL / 2
+        } else if self.is_busy() {
+            ticked_at + IDLE_TICK_INTERVAL
+        } else {
+            ticked_at + SECOND
+        }
+    }
+
+    fn has_urgent_work(&self) -> bool {
+        self.needs_lease()
             || !self.unconfirmed.is_empty()
             || !self.locks_to_revoke.is_empty()
-            || self.change.is_some();
-        match () {
-            () if waits || self.outgoing_merge.is_some() || self.no_lease_since.is_some() => {
-                ticked_at + SESSION_CHECK_INTERVAL / 2
-            }
-            () if self.is_busy() => ticked_at + IDLE_TICK_INTERVAL,
-            () => ticked_at + SECOND,
-        }
+            || self.change.is_some()
+            || self.outgoing_merge.is_some()
+            || self.no_lease_since.is_some()
     }
 
     /// Whether any pending grant, ack or recovery needs a valid coordinator lease to proceed.

@@ -42,6 +42,14 @@ impl Recovery {
     pub(super) fn is_complete(&self, now: Time) -> bool {
         self.missing.as_ref().is_some_and(BTreeSet::is_empty) || now >= self.until
     }
+
+    /// Whether the coordinator may start to grant locks.
+    fn may_end(&self, context: &Context<'_>) -> bool {
+        if context.is_blocked_by_probation {
+            return false;
+        }
+        context.now >= self.grant_from && self.is_complete(context.now)
+    }
 }
 
 impl Coordinator {
@@ -59,10 +67,7 @@ impl Coordinator {
                     }
                 }
             }
-            if !context.is_blocked_by_probation
-                && context.now >= recovery.grant_from
-                && recovery.is_complete(context.now)
-            {
+            if recovery.may_end(context) {
                 self.recovery = None;
             }
         }
@@ -82,7 +87,8 @@ impl Coordinator {
         // Half a session after the election, a holder that got no answer has lost its locks.
         let is_useful = context.now + context.config.session / 2 < *until;
         let is_awaited = |id: &MemberId| missing.as_ref().is_none_or(|missing| missing.contains(id));
-        renewals.retain(|id, _| is_useful && is_awaited(id) && !self.sessions.contains_key(id));
+        let has_yet_to_report = |id: &MemberId| is_awaited(id) && !self.sessions.contains_key(id);
+        renewals.retain(|id, _| is_useful && has_yet_to_report(id));
         *renewed_at = context.now;
         for (id, at) in renewals {
             context.send(*id, Body::Term(context.term.clone()));

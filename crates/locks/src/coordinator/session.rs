@@ -37,6 +37,32 @@ pub struct Session {
     pub(super) pending_ack: Option<Time>,
 }
 
+impl Session {
+    /// Extends the session lease, counting from the member's last message (`L6`).
+    pub(super) fn extend_lease(&mut self, config: &LocksConfig) {
+        self.expires_at = self.expires_at.max(self.received_at + session_ttl(config));
+    }
+
+    /// Whether this version of the holder list includes the member.
+    pub(super) fn is_listed_in(&self, version: u64) -> bool {
+        self.listed_since_version.is_some_and(|since| since <= version)
+    }
+
+    /// Whether to close this session of member `id`, and free its locks (`L6`, `L14`).
+    fn is_over(&self, context: &Context<'_>, id: MemberId) -> bool {
+        if context.has_exited(id) {
+            return true;
+        }
+        // The coordinator's own locks expire with its lease instead (`L7`).
+        if id == context.me {
+            return self.requests.is_empty();
+        }
+        let until =
+            if self.expires_at > 0 { self.expires_at } else { self.received_at + 3 * context.config.poll };
+        context.now >= until
+    }
+}
+
 impl Coordinator {
     /// Handles a member's SYNC (all its requests), BEAT (session renewal), LOCK (acquire), DONE (release) or
     /// GOT (ack of a grant).
@@ -137,8 +163,8 @@ impl Coordinator {
             }
             return;
         }
-        let is_free = holder.is_none();
-        if token > 0 && !(self.recovery.is_some() && is_free) {
+        let may_be_inherited = self.recovery.is_some() && holder.is_none();
+        if token > 0 && !may_be_inherited {
             // The lock expired before the member reported it to this coordinator.
             return context.send(from, Body::Ended { request });
         }
@@ -227,6 +253,11 @@ impl Coordinator {
         {
             session.checksum = session.checksum.wrapping_sub(checksum_part(request, false));
             self.request_count -= 1;
+            debug_assert!(session.held_count <= session.requests.len(), "a held lock has no request");
+            debug_assert!(
+                !session.requests.is_empty() || session.checksum == 0,
+                "the checksum counts a removed request"
+            );
         }
     }
 
@@ -234,12 +265,7 @@ impl Coordinator {
     pub(super) fn expire_sessions(&mut self, context: &Context<'_>) {
         if context.now >= self.sessions_checked_at + SESSION_CHECK_INTERVAL {
             self.sessions_checked_at = context.now;
-            let ended = |(id, s): (&MemberId, &Session)| {
-                let over =
-                    if s.expires_at > 0 { s.expires_at } else { s.received_at + 3 * context.config.poll };
-                let over = context.now >= over && *id != context.me || context.has_exited(*id);
-                (over || s.requests.is_empty() && *id == context.me).then_some(*id)
-            };
+            let ended = |(id, s): (&MemberId, &Session)| s.is_over(context, *id).then_some(*id);
             for id in self.sessions.iter().filter_map(ended).collect::<Vec<_>>() {
                 self.end_session(id);
             }
@@ -257,6 +283,10 @@ impl Coordinator {
         if self.sessions.remove(&id).is_some_and(|s| s.listed_since_version.is_some()) {
             self.list_version += 1;
         }
+        debug_assert!(
+            !self.sessions.is_empty() || (self.request_count, self.locks.len()) == (0, 0),
+            "a request has outlived its session"
+        );
     }
 
     fn queue_ack(&mut self, to: MemberId, at: Time) {
@@ -286,23 +316,21 @@ impl Coordinator {
                 self.pending_acks.remove(&id);
                 continue;
             };
-            let holds =
-                (session.listed_since_version.is_some() || session.held_count > 0) && id != context.me;
+            let may_hold = session.listed_since_version.is_some() || session.held_count > 0;
+            let holds = may_hold && id != context.me;
             if holds {
                 self.add_to_holder_list(id);
             }
             let Some(session) = self.sessions.get_mut(&id) else { continue };
-            if holds
-                && !(has_lease
-                    && (is_list_unknown
-                        || session.listed_since_version.is_some_and(|list| list <= committed)))
-            {
+            // The next coordinator must know of this holder, or wait for all leases (`L8`, `L9`).
+            let is_covered = is_list_unknown || session.is_listed_in(committed);
+            let may_extend = has_lease && is_covered;
+            if holds && !may_extend {
                 continue;
             }
             session.pending_ack = None;
             if holds {
-                session.expires_at =
-                    session.expires_at.max(session.received_at + session_ttl(context.config));
+                session.extend_lease(context.config);
             }
             self.pending_acks.remove(&id);
             context.send(id, Body::Answer { at, holds, sync: false });
@@ -312,7 +340,7 @@ impl Coordinator {
 }
 
 /// How long after a holder's last message the coordinator frees its locks.
-pub(super) fn session_ttl(config: &LocksConfig) -> Time {
+fn session_ttl(config: &LocksConfig) -> Time {
     if config.experiment_disables(LockRule::Stretch) {
         config.session - config.margin
     } else {

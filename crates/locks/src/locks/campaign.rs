@@ -41,6 +41,16 @@ pub struct Campaign {
     pub until: Time,
 }
 
+impl Campaign {
+    fn is_revival(&self) -> bool {
+        !self.gone.is_empty()
+    }
+
+    fn has_promised(&self, id: MemberId) -> bool {
+        self.promises.contains_key(&id)
+    }
+}
+
 /// Phase 2 of Paxos: this member collects acceptances of a term.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Proposal {
@@ -56,19 +66,38 @@ pub struct Proposal {
     pub until: Time,
 }
 
+impl Proposal {
+    /// Whether enough voters of the current `term` have accepted (`L2`, `L15`).
+    fn is_decided(&self, term: &Term, config: &LocksConfig) -> bool {
+        let half =
+            config.experiment_disables(LockRule::Majority) && self.accepted.len() * 2 >= term.voters.len();
+        if !term.is_quorum(&self.gone, |id| self.accepted.contains(&id)) && !half {
+            return false;
+        }
+        if self.gone.is_empty() || self.start.keeps_state {
+            return true;
+        }
+        // If the proposal excludes exited voters, every remaining voter must accept it. Any of them may later
+        // continue alone, and must then know which fencing tokens to skip.
+        term.voters.iter().all(|id| self.accepted.contains(id) || self.gone.contains(id))
+    }
+}
+
 impl Locks {
     /// Whether this voter should try to replace the coordinator once the coordinator's lease has expired.
     /// True if the coordinator is gone, or if some member holds or needs a lock.
     pub(super) fn should_campaign(&self) -> bool {
         let Some(term) = &self.term else { return false };
-        self.coordinator.is_none()
-            && self.is_voter()
-            && self.leave_by.is_none()
-            && !self.has_left
-            && (!self.is_alive(term.coordinator)
-                || term.coordinator == self.id
-                || self.vote.busy
-                || self.now < self.vote.coordinator_needed_until)
+        if self.coordinator.is_some() || !self.is_voter() {
+            return false;
+        }
+        if self.has_begun_leave() {
+            return false;
+        }
+        // A term that names this member has no coordinator if this member has stepped down.
+        let is_vacant = !self.is_alive(term.coordinator) || term.coordinator == self.id;
+        let is_needed = self.vote.busy || self.now < self.vote.coordinator_needed_until;
+        is_vacant || is_needed
     }
 
     pub(super) fn tick_election(&mut self) {
@@ -183,7 +212,8 @@ impl Locks {
         let heirs = if gone.is_empty() { BTreeSet::new() } else { self.possible_heirs(term) };
         // Start with a non-binding pre-vote (ballot 0), as in Raft. The other voters may still reach the
         // coordinator, and a real ballot would disrupt it (`L4`). One that has exited needs no such protection.
-        let skips_pre_vote = (has_won_pre_vote || self.has_coordinator_exited()) && gone.is_empty();
+        let cannot_disrupt = has_won_pre_vote || self.has_coordinator_exited();
+        let skips_pre_vote = cannot_disrupt && gone.is_empty();
         let ballot = if skips_pre_vote { self.next_ballot() } else { Ballot(0, self.id) };
         let until = self.now + self.voter_timeout(CAMPAIGN_TIMEOUT, 3);
         self.campaign =
@@ -212,8 +242,8 @@ impl Locks {
         let body = Body::Prepare { ballot: campaign.ballot, gone: campaign.gone.iter().copied().collect() };
         // An early PREPARE would depose a coordinator that has just resumed, although its next RENEW ends this
         // campaign (`L25`).
-        let is_early =
-            self.pre_vote_lead() > 0 && self.now < self.vote.lease_until && !self.has_coordinator_exited();
+        let may_have_lease = self.now < self.vote.lease_until && !self.has_coordinator_exited();
+        let is_early = may_have_lease && self.pre_vote_lead() > 0;
         let spared = Some(term.coordinator).filter(|id| is_early && *id != self.id);
         let missing = |v: &&MemberId| {
             !campaign.promises.contains_key(v) && !campaign.gone.contains(v) && spared != Some(**v)
@@ -222,14 +252,25 @@ impl Locks {
         self.send_all(targets.filter(missing).copied().collect(), &body);
     }
 
+    /// Whether a refusal ends the campaign. The voter has promised `ballot`, and enforces a lease for `wait`.
+    fn must_restart_campaign(&self, campaign: &Campaign, ballot: Ballot, wait: Time) -> bool {
+        if ballot > campaign.ballot {
+            return true;
+        }
+        if wait == 0 {
+            return false;
+        }
+        // A voter that still enforces the lease will soon learn of the coordinator's exit, or see the lease
+        // expire. Starting over would discard the promises that are in flight from far voters.
+        let is_early = self.now < self.vote.lease_until + self.pre_vote_lead();
+        let will_promise_soon = self.has_coordinator_exited() || is_early;
+        !(will_promise_soon && self.voter_round_trip().is_far())
+    }
+
     pub(super) fn handle_refuse(&mut self, ballot: Ballot, wait: Time) {
         let counts_as_exited = self.term.as_ref().is_some_and(|t| self.counts_as_exited(t.coordinator));
         if let Some(campaign) = &self.campaign {
-            // A voter that still enforces the lease will soon learn of the coordinator's exit, or see the lease
-            // expire. Starting over would discard the promises that are in flight from far voters.
-            let is_early = self.now < self.vote.lease_until + self.pre_vote_lead();
-            let retries = (self.has_coordinator_exited() || is_early) && self.voter_round_trip().is_far();
-            if ballot > campaign.ballot || wait > 0 && !retries {
+            if self.must_restart_campaign(campaign, ballot, wait) {
                 let wait = if counts_as_exited { wait.min(EXIT_SPREAD_DELAY) } else { wait };
                 self.campaign = None;
                 self.vote.highest_ballot = self.vote.highest_ballot.max(ballot.0);
@@ -247,14 +288,7 @@ impl Locks {
         };
         campaign.promises.insert(from, promised);
         let (Some(campaign), Some(term)) = (&self.campaign, &self.term) else { return };
-        let has_promised = |v: MemberId| campaign.promises.contains_key(&v);
-        let half = self.config.experiment_disables(LockRule::Majority)
-            && campaign.promises.len() * 2 >= term.voters.len();
-        let heirs_know = campaign
-            .heirs
-            .iter()
-            .all(|id| has_promised(*id) || self.exited_without_electing_voters(*id, term));
-        if !(heirs_know && term.is_quorum(&campaign.gone, has_promised) || half) {
+        if !self.has_quorum_of_promises(campaign, term) {
             return;
         }
         if ballot.0 == 0 {
@@ -265,84 +299,122 @@ impl Locks {
             }
             return self.send_prepare();
         }
-        if !has_promised(self.id) {
-            // Voters that never acknowledged the term's first lease rely on the candidate to wait for it (`L3`).
+        if !self.has_required_promises(campaign, term) {
             return;
         }
-        let revived = !campaign.gone.is_empty();
-        let complete = term.voters.iter().all(|v| has_promised(*v) || campaign.gone.contains(v));
-        if revived && !complete {
-            // To continue without the exited voters, every remaining voter must promise. The exited voters
-            // may have elected a silent voter as coordinator, which would then continue on its own.
-            return;
+        let (term, Some(campaign)) = (term.clone(), self.campaign.take()) else { return };
+        let earlier = self.earlier_proposal(&campaign).cloned();
+        let mut next = earlier.clone().unwrap_or_else(|| self.new_proposal(&campaign, &term));
+        if campaign.is_revival() && next.number < term.number + TERMS_SKIPPED_ON_REVIVAL {
+            self.skip_ahead(&mut next, &campaign, &term);
         }
-        let Some(campaign) = self.campaign.take() else { return };
-        // An exited voter's storage may hold a proposal that already skips ahead in term numbers (an earlier
-        // revival). That proposal may have been decided, so never replace it with a lower-numbered term
-        // (`L22`).
-        let saved = || self.vote.saved.values().filter(|_| revived);
-        let least = saved().map(|(_, next)| next.number).max().unwrap_or(0);
-        let accepted = campaign.promises.values().filter_map(|(accepted, ..)| accepted.as_ref());
-        let earlier = accepted.chain(saved()).max_by_key(|(b, t)| (t.number >= least, *b, t.number));
-        let mut next = match earlier {
-            Some((_, next)) => next.clone(),
-            None => {
-                let base = if self.config.experiment_disables(LockRule::Tokens) {
-                    term.base
-                } else {
-                    term.base + self.config.tokens
-                };
-                let coordinator = self.nominee(term, &campaign, &term.voters);
-                let mut next = Term { number: term.number + 1, coordinator, base, ..term.clone() };
-                next.voters.retain(|v| !campaign.gone.contains(v));
-                next
-            }
-        };
-        if revived && next.number < term.number + TERMS_SKIPPED_ON_REVIVAL {
-            // Skip far ahead in term numbers and fencing tokens. The old coordinator may have started later
-            // terms with fewer voters, and exited before this voter learned of them.
-            next.number +=
-                TERMS_SKIPPED_ON_REVIVAL + self.rng.below(TERMS_SKIPPED_ON_REVIVAL as usize / 2) as u64;
-            next.base = saved()
-                .map(|(_, other)| self.safe_token_after(other))
-                .fold(self.safe_token_after(&next), u64::max);
-            if next.merged_into.is_none() {
-                if !next.voters.contains(&self.id) {
-                    next.voters.clone_from(&term.voters);
-                }
-                next.coordinator = self.nominee(term, &campaign, &next.voters);
-                next.voters.retain(|v| !campaign.gone.contains(v) && !self.counts_as_exited(*v));
-            }
-        }
-        // The newest list of lock holders among the promises is complete, with two exceptions (`L8`). A voter
-        // may have lost a newer list. Or, if this election excludes exited voters, only they may have had the
-        // newest list. The latter is ruled out if there were just two voters and this one is certain that it
-        // was not replaced.
-        let any_heir_exited = campaign.heirs.iter().any(|id| self.counts_as_exited(*id));
-        let unknown = revived && (term.voters.len() > 2 || any_heir_exited || !self.is_certain_of_voters());
-        let forgotten = campaign.promises.values().any(|(_, _, forgot)| *forgot);
-        let lists = campaign.promises.values().filter_map(|(_, h, _)| h.as_ref());
-        let holders = match lists.max_by_key(|(list, _)| *list) {
-            Some((_, Holders::These(holders))) => Some(holders.clone()),
-            Some((_, Holders::TooMany)) => None,
-            // This term's coordinator granted no lock to another member, so the previous term's list still
-            // applies.
-            None => self.vote.inherited.clone(),
-        };
-        let holders = holders.filter(|_| !unknown && !forgotten);
+        let holders = self.complete_holder_list(&campaign, &term);
         let until = self.now + with_drift_margin(self.config.session);
         // Only a new proposal gives its coordinator a lease. A repeated proposal may have been decided long
         // ago, and its voters may have elected another coordinator since.
-        let is_new = earlier.is_none_or(|(_, accepted)| *accepted != next);
+        let is_new = earlier.is_none_or(|accepted| accepted != next);
         let first =
             if is_new || self.config.experiment_disables(LockRule::FirstLease) { self.now } else { 0 };
         let start = TermStart { proposed_at: first, holders, old_locks_until: until, keeps_state: false };
         self.propose(ballot, next, campaign.gone, start);
     }
 
+    /// Whether a quorum has promised, and no heir can know a later term (`L2`, `L15`).
+    fn has_quorum_of_promises(&self, campaign: &Campaign, term: &Term) -> bool {
+        if self.config.experiment_disables(LockRule::Majority)
+            && campaign.promises.len() * 2 >= term.voters.len()
+        {
+            return true;
+        }
+        let knows_no_later_term =
+            |id: &MemberId| campaign.has_promised(*id) || self.exited_without_electing_voters(*id, term);
+        campaign.heirs.iter().all(knows_no_later_term)
+            && term.is_quorum(&campaign.gone, |id| campaign.has_promised(id))
+    }
+
+    /// Whether the promises include those that are needed in addition to a quorum.
+    fn has_required_promises(&self, campaign: &Campaign, term: &Term) -> bool {
+        // Voters that never acknowledged the term's first lease rely on the candidate to wait for it (`L3`).
+        if !campaign.has_promised(self.id) {
+            return false;
+        }
+        if !campaign.is_revival() {
+            return true;
+        }
+        // To continue without the exited voters, every remaining voter must promise. The exited voters
+        // may have elected a silent voter as coordinator, which would then continue on its own.
+        term.voters.iter().all(|id| campaign.has_promised(*id) || campaign.gone.contains(id))
+    }
+
+    /// The accepted proposal that Paxos requires this candidate to repeat, if any.
+    fn earlier_proposal<'a>(&'a self, campaign: &'a Campaign) -> Option<&'a Term> {
+        // An exited voter's storage may hold a proposal that already skips ahead in term numbers (an earlier
+        // revival). That proposal may have been decided, so never replace it with a lower-numbered term
+        // (`L22`).
+        let saved = || self.vote.saved.values().filter(|_| campaign.is_revival());
+        let least = saved().map(|(_, next)| next.number).max().unwrap_or(0);
+        let accepted = campaign.promises.values().filter_map(|(accepted, ..)| accepted.as_ref());
+        accepted.chain(saved()).max_by_key(|(b, t)| (t.number >= least, *b, t.number)).map(|(_, next)| next)
+    }
+
+    /// The successor of `term`, if no voter has accepted one.
+    fn new_proposal(&self, campaign: &Campaign, term: &Term) -> Term {
+        let base = if self.config.experiment_disables(LockRule::Tokens) {
+            term.base
+        } else {
+            term.base + self.config.tokens
+        };
+        let coordinator = self.nominee(term, campaign, &term.voters);
+        let mut next = Term { number: term.number + 1, coordinator, base, ..term.clone() };
+        next.voters.retain(|v| !campaign.gone.contains(v));
+        next
+    }
+
+    /// Moves a revival's proposal far ahead in term numbers and fencing tokens (`L15`). The old coordinator may have
+    /// started later terms with fewer voters, and exited before this voter learned of them.
+    fn skip_ahead(&mut self, next: &mut Term, campaign: &Campaign, term: &Term) {
+        next.number +=
+            TERMS_SKIPPED_ON_REVIVAL + self.rng.below(TERMS_SKIPPED_ON_REVIVAL as usize / 2) as u64;
+        let saved = self.vote.saved.values().map(|(_, other)| self.safe_token_after(other));
+        next.base = saved.fold(self.safe_token_after(next), u64::max);
+        if next.merged_into.is_none() {
+            if !next.voters.contains(&self.id) {
+                next.voters.clone_from(&term.voters);
+            }
+            next.coordinator = self.nominee(term, campaign, &next.voters);
+            next.voters.retain(|v| !campaign.gone.contains(v) && !self.counts_as_exited(*v));
+        }
+    }
+
+    /// The newest list of lock holders among the promises, unless a newer one may exist (`L8`).
+    fn complete_holder_list(&self, campaign: &Campaign, term: &Term) -> Option<Vec<MemberId>> {
+        if campaign.promises.values().any(|(_, _, forgot)| *forgot) {
+            return None;
+        }
+        // Only the exited voters may have had the newest list. That is ruled out if there were just two voters
+        // and this one is certain that it was not replaced.
+        if campaign.is_revival() {
+            let has_heir_exited = campaign.heirs.iter().any(|id| self.counts_as_exited(*id));
+            let may_be_replaced = has_heir_exited || !self.is_certain_of_voters();
+            if term.voters.len() > 2 || may_be_replaced {
+                return None;
+            }
+        }
+        let lists = campaign.promises.values().filter_map(|(_, h, _)| h.as_ref());
+        match lists.max_by_key(|(list, _)| *list) {
+            Some((_, Holders::These(holders))) => Some(holders.clone()),
+            Some((_, Holders::TooMany)) => None,
+            // This term's coordinator granted no lock to another member, so the previous term's list still
+            // applies.
+            None => self.vote.inherited.clone(),
+        }
+    }
+
     /// Starts phase 2 of Paxos: asks the current voters to accept `term` as the next term. The coordinator
     /// may use ballot 0, once per term.
     pub(super) fn propose(&mut self, ballot: Ballot, term: Term, gone: BTreeSet<MemberId>, start: TermStart) {
+        debug_assert_eq!(ballot.1, self.id, "a proposer must use its own ballot");
+        debug_assert!(ballot.0 > 0 || self.coordinator.is_some(), "only the coordinator may use ballot 0");
         let until =
             if ballot.0 == 0 { Time::MAX } else { self.now + self.voter_timeout(CAMPAIGN_TIMEOUT, 3) };
         let proposal = Proposal {
@@ -388,15 +460,7 @@ impl Locks {
             return;
         }
         proposal.accepted.insert(from);
-        let half = self.config.experiment_disables(LockRule::Majority)
-            && proposal.accepted.len() * 2 >= term.voters.len();
-        if !term.is_quorum(&proposal.gone, |v| proposal.accepted.contains(&v)) && !half {
-            return;
-        }
-        // If the proposal excludes exited voters, every remaining voter must accept it. Any of them may later
-        // continue alone, and must then know which fencing tokens to skip.
-        let has_accepted = |v: &MemberId| proposal.accepted.contains(v) || proposal.gone.contains(v);
-        if !proposal.gone.is_empty() && !proposal.start.keeps_state && !term.voters.iter().all(has_accepted) {
+        if !proposal.is_decided(term, &self.config) {
             return;
         }
         if proposal.start.keeps_state && self.now >= self.lease_until() {
@@ -408,11 +472,10 @@ impl Locks {
         let Some(Proposal { term: next, start, renewals, .. }) = self.proposal.take() else { return };
         self.events.push_back(LockEvent::Began(next.clone()));
         let own_list = self.coordinator.as_ref().and_then(|coordinator| coordinator.holders(self.id));
-        let hands_over =
-            self.coordinator.is_some() && next.coordinator != self.id && next.merged_into.is_none();
         let (to, had_role) = (next.coordinator, self.coordinator.is_some());
-        let listed =
-            start.holders.clone().filter(|_| next.coordinator != self.id && next.merged_into.is_none());
+        let elects_peer = to != self.id && next.merged_into.is_none();
+        let hands_over = had_role && elects_peer;
+        let listed = start.holders.clone().filter(|_| elects_peer);
         // After a merge, only the final term makes the other voters switch to the surviving group.
         if next.merged_into.is_some() {
             let others = next.voters.iter().copied().filter(|id| *id != self.id).collect();

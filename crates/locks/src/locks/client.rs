@@ -123,6 +123,11 @@ impl Client {
         self.last_timestamp
     }
 
+    /// Whether a SYNC is in flight whose list of requests is not outdated.
+    fn awaits_sync_ack(&self) -> bool {
+        self.is_sync_pending && self.sync_sent_at > 0
+    }
+
     /// Whether a response that repeats the timestamp `at` can be for this process. One for an earlier process at
     /// the same address has that process's clock (`L10`).
     fn may_have_sent(&self, at: Time) -> bool {
@@ -226,8 +231,10 @@ impl Locks {
 
     /// Drops all locks of this member if its session has expired or its event loop is blocked.
     pub(super) fn expire_own_locks(&mut self) {
-        let blocked = self.now >= self.event_loop_deadline();
-        if self.client.holds_any_lock() && (blocked || self.now >= self.held_until()) {
+        if !self.client.holds_any_lock() {
+            return;
+        }
+        if self.now >= self.event_loop_deadline() || self.now >= self.held_until() {
             self.lose_own_locks();
         }
     }
@@ -366,12 +373,7 @@ impl Locks {
         while let Some((until, id)) = self.client.requests.waiting.first().copied()
             && until <= self.now
         {
-            let request = self.client.requests.all.get(&id);
-            let queued = request.is_some_and(|r| r.state == RequestState::Waiting { queued: true });
-            let holder = request.and_then(|r| r.holder);
-            let answers = queued && self.now < self.response_overdue_at() && self.term.is_some();
-            let is_held = answers && (holder.is_some() || self.can_grant());
-            self.refuse_request(id, if is_held { Refusal::Held(holder) } else { Refusal::NoQuorum });
+            self.refuse_request(id, self.timeout_reason(id));
         }
         let Some(coordinator) = self.term.as_ref().map(|t| t.coordinator) else { return };
         if self.now < self.first_request_at() {
@@ -385,12 +387,29 @@ impl Locks {
             }
         } else {
             self.send_unacked_requests(coordinator);
-            if !self.client.is_empty() && self.coordinator.is_none() && self.now >= self.next_heartbeat_at() {
+            let needs_heartbeats = !self.client.is_empty() && self.coordinator.is_none();
+            if needs_heartbeats && self.now >= self.next_heartbeat_at() {
                 if self.has_unsent() { self.flush_releases() } else { self.send_beat(coordinator) }
             }
         }
         if self.now >= self.silence_report_at() {
             self.report_silent_coordinator(coordinator);
+        }
+    }
+
+    /// Why the waiting request `id` was not granted before its timeout.
+    fn timeout_reason(&self, id: u64) -> Refusal {
+        let is_queued = |request: &&Request| request.state == RequestState::Waiting { queued: true };
+        let Some(request) = self.client.requests.all.get(&id).filter(is_queued) else {
+            return Refusal::NoQuorum;
+        };
+        if self.term.is_none() || self.now >= self.response_overdue_at() {
+            return Refusal::NoQuorum;
+        }
+        if request.holder.is_some() || self.can_grant() {
+            Refusal::Held(request.holder)
+        } else {
+            Refusal::NoQuorum
         }
     }
 
@@ -457,9 +476,8 @@ impl Locks {
         // A retry may be lost while the first try is acknowledged. So requests and releases that were made
         // in between stay unacknowledged, and are sent on their own afterwards.
         // After a whole session lease the first ack is useless, and the releases must not pile up.
-        let is_retry = self.client.is_sync_pending
-            && self.client.sync_sent_at > 0
-            && at < self.client.synced_at + self.agreed_times().session;
+        let is_retry =
+            self.client.awaits_sync_ack() && at < self.client.synced_at + self.agreed_times().session;
         if !is_retry {
             self.client.requests.drop_finished();
             self.client.synced_at = at;
@@ -584,7 +602,7 @@ impl Locks {
             }
             return;
         }
-        if at >= self.client.synced_at && self.client.is_sync_pending && self.client.sync_sent_at > 0 {
+        if at >= self.client.synced_at && self.client.awaits_sync_ack() {
             (self.client.needs_sync, self.client.is_sync_pending) = (false, false);
             self.client.must_send_history = false;
             if self.voter_round_trip().is_far() && !self.client.holds_any_lock() {
@@ -614,6 +632,10 @@ impl Locks {
     }
 
     fn extend_session(&mut self, at: Time) {
+        debug_assert!(
+            self.client.may_have_sent(at),
+            "a session lease must count from this member's own message"
+        );
         let from = if self.config.experiment_disables(LockRule::CountFromSend) { self.now } else { at };
         self.client.held_until = self.client.held_until.max(self.session_end(from));
     }
@@ -647,11 +669,8 @@ impl Locks {
                 if from != self.id || self.config.experiment_disables(LockRule::OwnLocksExpireFirst) {
                     self.extend_session(at);
                 }
-                let counts = from != self.id && !self.config.experiment_disables(LockRule::CountFromSend);
-                let late = counts && self.now >= self.session_end(at);
-                if late || self.now >= self.held_until() {
-                    // The grant is so old that the lock would expire immediately. Send a heartbeat, so that
-                    // the coordinator resends the grant with a newer timestamp.
+                if self.has_grant_expired(from, at) {
+                    // Send a heartbeat, so that the coordinator resends the grant with a newer timestamp.
                     if from != self.id {
                         self.send_beat(from);
                     }
@@ -674,6 +693,15 @@ impl Locks {
             let at = self.client.next_timestamp(self.now);
             self.send(from, Body::Got { at, request });
         }
+    }
+
+    /// Whether a grant that repeats the timestamp `at` is so old that the lock would expire immediately (`L6`).
+    fn has_grant_expired(&self, from: MemberId, at: Time) -> bool {
+        if self.now >= self.held_until() {
+            return true;
+        }
+        let counts_from_send = from != self.id && !self.config.experiment_disables(LockRule::CountFromSend);
+        counts_from_send && self.now >= self.session_end(at)
     }
 
     pub(super) fn client_deadline(&self) -> Time {

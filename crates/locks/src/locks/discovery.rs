@@ -88,19 +88,27 @@ impl Locks {
         if self.term.as_ref().is_some_and(|term| term.group < group) && !self.can_decide() {
             self.handle_known(from, group, number);
         }
-        let is_behind = |term: &Term| {
-            // Send the term to a member that has no group even if all its voters have exited, because locks
-            // granted in that term may still be held.
-            let is_older = term.number > number && (term.group == group || group == 0);
-            is_older || !self.is_group_abandoned() || bootstrap_at.is_none()
-        };
-        if let Some(term) = self.term.clone().filter(is_behind) {
-            if urgent && self.is_voter() && self.coordinator.is_none() {
+        let must_report =
+            |term: &Term| bootstrap_at.is_none() || self.precludes_bootstrap(term, group, number);
+        if let Some(term) = self.term.clone().filter(must_report) {
+            let could_campaign = self.is_voter() && self.coordinator.is_none();
+            if urgent && could_campaign {
                 self.vote.coordinator_needed_until = self.now + 2 * SECOND;
             }
             return self.send(from, Body::Term(term));
         }
         self.answer_without_group(from, urgent, bootstrap_at);
+    }
+
+    /// Whether this member's `term` must be reported to an initiator whose own term has this `group` and `number`.
+    fn precludes_bootstrap(&self, term: &Term, group: u64, number: u64) -> bool {
+        if !self.is_group_abandoned() {
+            return true;
+        }
+        // Send the term to a member that has no group even if all its voters have exited, because locks
+        // granted in that term may still be held.
+        let is_comparable = term.group == group || group == 0;
+        is_comparable && term.number > number
     }
 
     /// The interval between two rounds of queries that may go to all live peers.

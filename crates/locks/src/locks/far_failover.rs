@@ -37,11 +37,14 @@ impl Locks {
     /// When the next request of the early pre-vote is due, if this voter runs one.
     fn early_pre_vote_at(&self) -> Option<Time> {
         let coordinator = self.term.as_ref()?.coordinator;
-        let is_running = self.campaign.is_some() || self.proposal.is_some() || self.vote.promised.0 > 0;
-        let lead = self.pre_vote_lead();
-        if lead == 0 || is_running || coordinator == self.id || self.counts_as_exited(coordinator) {
+        if coordinator == self.id || self.counts_as_exited(coordinator) {
             return None;
         }
+        let is_candidate = self.campaign.is_some() || self.proposal.is_some();
+        if is_candidate || self.vote.promised.0 > 0 {
+            return None;
+        }
+        let lead = Some(self.pre_vote_lead()).filter(|lead| *lead > 0)?;
         let retry_at = self.vote.early_pre_vote.as_ref().map_or(0, |vote| vote.sent_at + self.config.retry);
         let at = self.vote.lease_until.saturating_sub(lead).max(retry_at);
         (at.max(self.ticked_at) < self.vote.lease_until && self.should_campaign()).then_some(at)

@@ -237,7 +237,10 @@ impl Locks {
 
     /// Whether this member has no requests and knows no group, so that it has nothing to do.
     pub fn is_idle(&self) -> bool {
-        self.term.is_none() && self.client.is_done() && !self.has_lock_demand() && self.leave_by.is_none()
+        if self.term.is_some() || self.leave_by.is_some() {
+            return false;
+        }
+        self.client.is_done() && !self.has_lock_demand()
     }
 
     pub fn poll_message(&mut self) -> Option<(MemberId, LockMessage)> {
@@ -291,6 +294,23 @@ impl Locks {
             }
         }
         self.expire_own_locks();
+        self.debug_assert_roles();
+    }
+
+    fn debug_assert_roles(&self) {
+        if self.coordinator.is_some() {
+            debug_assert!(
+                self.term.as_ref().is_some_and(|t| t.coordinator == self.id),
+                "the term names another coordinator"
+            );
+            debug_assert!(self.is_voter(), "a coordinator must be a voter");
+            debug_assert!(!self.has_left, "a member that has left must not coordinate");
+            debug_assert!(self.campaign.is_none(), "a coordinator must not campaign");
+        }
+        if self.campaign.is_some() || self.proposal.is_some() {
+            debug_assert!(self.is_voter(), "a proposer must be a voter");
+            debug_assert!(self.campaign.is_none() || self.proposal.is_none(), "the two Paxos phases overlap");
+        }
     }
 
     /// When to call [`Locks::handle_timeout`] next.
@@ -376,7 +396,8 @@ impl Locks {
         };
         let old_grant =
             matches!(body, Body::Grant { .. }) && self.config.experiment_disables(LockRule::OldMessages);
-        if group != mine.group || term < mine.number && !old_grant {
+        let is_outdated = term < mine.number && !old_grant;
+        if group != mine.group || is_outdated {
             // A sender with an outdated term is sent the current one, and then retries its message.
             let counts = self.final_term_of_merged_group(group).unwrap_or_else(|| mine.clone());
             return self.send(from, Body::Term(counts));
@@ -421,6 +442,12 @@ impl Locks {
     fn vote_for(&mut self, candidate: MemberId, handle: impl FnOnce(&mut Locks)) {
         let before = self.vote.promised;
         handle(self);
+        let Vote { promised, accepted, .. } = &self.vote;
+        debug_assert!(*promised >= before, "a promise must not go back");
+        debug_assert!(
+            accepted.as_ref().is_none_or(|(ballot, _)| ballot <= promised),
+            "the accepted ballot is above the promise"
+        );
         if candidate != self.id && self.vote.promised > before {
             self.yield_to_far_candidate();
         }

@@ -88,7 +88,8 @@ impl Locks {
             peer.presumed = false;
             return true;
         }
-        let is_known = before.is_some_and(|p| p.presence == presence) || exited && presence == Presence::Dead;
+        let is_outdated = exited && presence == Presence::Dead;
+        let is_known = before.is_some_and(|p| p.presence == presence) || is_outdated;
         if id == self.id || is_known {
             return false;
         }

@@ -97,7 +97,12 @@ impl Locks {
 
     /// Whether this member may bootstrap a group from its seeds alone, or agree to that.
     pub(super) fn may_bootstrap_from_seeds(&self) -> bool {
-        !self.is_bootstrap_manual() && !self.bootstrap.joined.must_resume && self.has_all_seeds()
+        !self.needs_more_than_seeds() && self.has_all_seeds()
+    }
+
+    /// Whether a bootstrap needs an operator (`L34`) or the directories of the last voters (`L33`).
+    fn needs_more_than_seeds(&self) -> bool {
+        self.is_bootstrap_manual() || self.bootstrap.joined.must_resume
     }
 
     pub(super) fn has_right_to_bootstrap(&self) -> bool {
@@ -106,9 +111,7 @@ impl Locks {
 
     /// Whether this member has no group, and can only wait for an operator or for the directories of others.
     pub fn awaits_operator(&self) -> bool {
-        self.lacks_group()
-            && (self.is_bootstrap_manual() || self.bootstrap.joined.must_resume)
-            && !self.has_right_to_bootstrap()
+        self.lacks_group() && self.needs_more_than_seeds() && !self.has_right_to_bootstrap()
     }
 
     /// Whether the last voter may leave its vote to the peer `id`. A job that declines to vote and has no directory

@@ -32,7 +32,10 @@ impl Locks {
 
     fn resumption(&self) -> Option<&Resumption> {
         let resumption = self.bootstrap.joined.resumption.as_ref()?;
-        (self.lacks_group() && (!resumption.needs_all_seeds || self.has_all_seeds())).then_some(resumption)
+        if resumption.needs_all_seeds && !self.has_all_seeds() {
+            return None;
+        }
+        self.lacks_group().then_some(resumption)
     }
 
     /// Whether this member has no group, and may start the next one from the directories of the last voters.

@@ -44,16 +44,22 @@ pub struct HeirPromise {
     pub binding_until: Time,
 }
 
+impl HeirPromise {
+    /// Whether the exited voters may have decided `term`. A revival skips these numbers.
+    fn covers(&self, term: &Term) -> bool {
+        let skipped = self.term.number + 1..self.term.number + TERMS_SKIPPED_ON_REVIVAL;
+        self.term.group == term.group && skipped.contains(&term.number)
+    }
+}
+
 impl Locks {
     /// Marks the exited voters and proposed voters that may be excluded from the quorum, once this voter has
     /// ruled out that they elected a later term (`L15`).
     pub(super) fn tick_revival(&mut self) {
-        let are_all_back = self.bootstrap.joined.are_all_back && !self.has_peer_lost_with_quorum();
-        let may_poll = |term: &Term| are_all_back || self.has_operator_cleared(term);
-        if !self.is_voter_without_quorum() || !self.term.as_ref().is_some_and(may_poll) {
-            self.vote.poll = None;
-        } else {
+        if self.should_poll() {
             self.tick_poll();
+        } else {
+            self.vote.poll = None;
         }
         let Some(term) = self.term.as_ref().filter(|_| self.is_voter()) else { return };
         let is_polled =
@@ -64,24 +70,7 @@ impl Locks {
         }
         // Saved votes cover only the current voters, so they do not justify excluding a proposed voter.
         let heirs = if is_certain { self.vote.heirs(term) } else { BTreeSet::new() };
-        // A voter that this member has never met may be running behind a partition. Until `alone_until`, that
-        // voter could continue the group on its own (`L13`); afterwards it would need other evidence. So
-        // presume its exit only after that time, and only if the unknown voters are not a quorum by
-        // themselves.
-        let exited_at =
-            |id| self.peers.get(id).filter(|p| p.presence == Presence::Exited).map_or(0, |p| p.since);
-        let last_active_at =
-            term.voters.iter().map(exited_at).max().unwrap_or(0).max(self.bootstrap.group_active_at);
-        let alone_until = last_active_at + with_drift_margin(self.config.lease + self.config.hold);
-        let is_late = self.bootstrap.joined.ready && self.now >= alone_until;
-        let is_unknown = |id: &&MemberId| is_late && **id != self.id && !self.peers.contains_key(id);
-        // The removal of one voter says nothing about another, but it does cover the voters that it proposed.
-        let voters = term.voters.iter().filter(|_| self.config.presume_dead_after.is_some());
-        let candidates = voters.chain(heirs.iter().filter(|_| is_polled));
-        let mut unknown: Vec<MemberId> = candidates.filter(is_unknown).copied().collect();
-        if term.is_quorum(&BTreeSet::new(), |id| unknown.contains(&id)) {
-            unknown.clear();
-        }
+        let unknown = self.presumably_exited_voters(term, &heirs, is_polled);
         let presumed = Peer { presumed: true, ..Peer::new(Presence::Exited, self.now) };
         unknown.into_iter().for_each(|id| self.peers.insert(id, presumed));
         for id in term.voters.iter().chain(&heirs) {
@@ -89,6 +78,44 @@ impl Locks {
                 peer.is_excludable = peer.presence == Presence::Exited;
             }
         }
+    }
+
+    /// Whether a [`TermPoll`] could let this voter continue without its lost quorum.
+    fn should_poll(&self) -> bool {
+        if !self.is_voter_without_quorum() {
+            return false;
+        }
+        if self.bootstrap.joined.are_all_back && !self.has_peer_lost_with_quorum() {
+            return true;
+        }
+        self.term.as_ref().is_some_and(|term| self.has_operator_cleared(term))
+    }
+
+    /// The voters and `heirs` that this member has never met, and may now presume to have exited.
+    ///
+    /// Such a voter may be running behind a partition. Until `alone_until`, it could continue the group on its own
+    /// (`L13`); afterwards it would need other evidence. So presume its exit only after that time, and only if the
+    /// unknown voters are not a quorum by themselves.
+    fn presumably_exited_voters(
+        &self,
+        term: &Term,
+        heirs: &BTreeSet<MemberId>,
+        is_polled: bool,
+    ) -> Vec<MemberId> {
+        let exited_at =
+            |id| self.peers.get(id).filter(|p| p.presence == Presence::Exited).map_or(0, |p| p.since);
+        let last_active_at =
+            term.voters.iter().map(exited_at).max().unwrap_or(0).max(self.bootstrap.group_active_at);
+        let alone_until = last_active_at + with_drift_margin(self.config.lease + self.config.hold);
+        if !self.bootstrap.joined.ready || self.now < alone_until {
+            return Vec::new();
+        }
+        let is_unknown = |id: &&MemberId| **id != self.id && !self.peers.contains_key(id);
+        // The removal of one voter says nothing about another, but it does cover the voters that it proposed.
+        let voters = term.voters.iter().filter(|_| self.config.presume_dead_after.is_some());
+        let candidates = voters.chain(heirs.iter().filter(|_| is_polled));
+        let unknown: Vec<MemberId> = candidates.filter(is_unknown).copied().collect();
+        if term.is_quorum(&BTreeSet::new(), |id| unknown.contains(&id)) { Vec::new() } else { unknown }
     }
 
     /// Whether an operator has removed a voter or proposed voter of this term, and every unreachable member
@@ -191,32 +218,41 @@ impl Locks {
         self.promise = Some(HeirPromise { term, candidates, binding_until: self.now + self.config.hold });
     }
 
+    /// Releases this member from its promise to `from`, if that voter has adopted `term` itself. `group` is the
+    /// group of `from`.
+    pub(super) fn release_heir_promise(&mut self, from: MemberId, group: u64, term: &Term) {
+        if let Some(promise) = self.promise.as_mut().filter(|promise| promise.covers(term))
+            && group == term.group
+        {
+            promise.candidates.remove(&from);
+        }
+    }
+
     /// Whether this member has promised not to adopt `term` (see [`HeirPromise`]). `from` is the member that
     /// reported the term, and `group` is that member's group. The promise has no timeout, because the voters
     /// that rely on it may have succeeded behind a partition.
-    pub(super) fn has_promised_not_to_adopt(&mut self, from: MemberId, group: u64, term: &Term) -> bool {
-        let Some(promise) = self.promise.as_mut().filter(|promise| promise.term.group == term.group) else {
+    pub(super) fn has_promised_not_to_adopt(&self, from: MemberId, group: u64, term: &Term) -> bool {
+        let Some(promise) = self.promise.as_ref().filter(|promise| promise.covers(term)) else {
             return false;
         };
-        if !(promise.term.number + 1..promise.term.number + TERMS_SKIPPED_ON_REVIVAL).contains(&term.number) {
+        if promise.candidates.is_empty() {
             return false;
         }
-        // A voter that received the promise, but has now adopted this term itself, does not rely on the
-        // promise any more.
-        let has_adopted = group == term.group;
-        promise.candidates.retain(|candidate| !(has_adopted && *candidate == from));
-        let Some(promise) = self.promise.as_ref().filter(|promise| !promise.candidates.is_empty()) else {
-            return false;
-        };
+        if self.now < promise.binding_until {
+            return true;
+        }
         // The surviving voters need the promise of every live proposed voter. If another proposed voter has
         // adopted this term, their attempt has failed and the promise is void.
         let is_heir = term.voters.contains(&from) && !promise.term.voters.contains(&from);
-        let has_failed = has_adopted && is_heir && self.is_alive(from);
+        let has_heir_adopted = is_heir && group == term.group;
+        if has_heir_adopted && self.is_alive(from) {
+            return false;
+        }
         // The promise is also void once all voters that received it have exited. Otherwise their crash would
         // block this member forever.
-        let is_orphaned =
-            promise.candidates.iter().all(|id| self.counts_as_exited(*id)) && !self.has_dead_peer();
-        self.now < promise.binding_until
-            || !(has_failed || is_orphaned || self.config.experiment_disables(LockRule::LastingPromise))
+        if promise.candidates.iter().all(|id| self.counts_as_exited(*id)) && !self.has_dead_peer() {
+            return false;
+        }
+        !self.config.experiment_disables(LockRule::LastingPromise)
     }
 }

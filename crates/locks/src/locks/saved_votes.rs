@@ -207,7 +207,7 @@ impl Locks {
         let terms = self.voted_terms()?;
         let (group, number) = (terms.current.group, terms.current.number);
         let vote = LastVote { id: self.id, group, number, accepted: terms.accepted.is_some() };
-        let (has_left, was_alone) = (self.leave_by.is_some() || self.has_left, self.saved_votes.is_alone);
+        let (has_left, was_alone) = (self.has_begun_leave(), self.saved_votes.is_alone);
         let diskless = BTreeSet::from_iter(terms.voters().filter(|id| self.is_diskless(*id)));
         Some(SavedVote { vote, terms: Some(terms), has_left, was_alone, diskless: Vec::from_iter(diskless) })
     }
@@ -216,10 +216,13 @@ impl Locks {
     /// disk.
     pub(super) fn send_accepted(&mut self, to: MemberId, ballot: Ballot) {
         let body = Body::Accepted { ballot };
-        if !self.saved_votes.has_storage
-            || self.saved_votes.changes_saved >= self.saved_votes.changes_required
-            || self.config.experiment_disables(LockRule::SaveFirst)
-        {
+        let SavedVotes { has_storage, mine, changes_saved, changes_required, .. } = &self.saved_votes;
+        debug_assert!(
+            !has_storage || mine.as_ref().is_some_and(|mine| mine.vote.accepted),
+            "the proposal is not queued for saving"
+        );
+        let awaits_disk = *has_storage && changes_saved < changes_required;
+        if !awaits_disk || self.config.experiment_disables(LockRule::SaveFirst) {
             return self.send(to, body);
         }
         let Some((group, term)) = self.term.as_ref().map(|t| (t.group, t.number)) else { return };
@@ -260,8 +263,8 @@ impl Locks {
     fn votes_to_report<'a>(&'a self, term: &'a Term) -> impl Iterator<Item = &'a SavedVote> {
         let can_revive = || self.lacks_quorum(term) && term.voters.iter().any(|id| self.is_alive(*id));
         let is_needed = move |instance: &&SavedVote| {
-            term.voters.contains(&instance.vote.id)
-                || instance.vote.accepted_nothing_after(term) && can_revive()
+            let may_be_heir = || instance.vote.accepted_nothing_after(term) && can_revive();
+            term.voters.contains(&instance.vote.id) || may_be_heir()
         };
         self.saved_votes.instances.iter().filter(is_needed)
     }
@@ -372,10 +375,10 @@ impl Locks {
         let follows = |term: &Term| {
             term.voters.contains(&voter) && next.group == term.group && next.number > term.number
         };
-        if self.is_voter()
-            && self.term.as_ref().is_some_and(follows)
-            && self.vote.saved.insert(voter, (ballot, next)).is_none()
-        {
+        if !self.is_voter() || !self.term.as_ref().is_some_and(follows) {
+            return;
+        }
+        if self.vote.saved.insert(voter, (ballot, next)).is_none() {
             // An election that excludes exited voters must consult the voters named in this proposal. One
             // that is already running does not, so restart it.
             self.campaign.take_if(|campaign| !campaign.gone.is_empty());
@@ -388,7 +391,8 @@ impl Locks {
     pub(super) fn is_proven_by_saved_votes(&self, term: &Term) -> bool {
         let is_reported = |vote: LastVote| {
             let is_same = (vote.group, vote.number) == (term.group, term.number);
-            vote.accepted_nothing_after(term) || is_same && self.vote.saved.contains_key(&vote.id)
+            let is_proposal_known = is_same && self.vote.saved.contains_key(&vote.id);
+            vote.accepted_nothing_after(term) || is_proposal_known
         };
         let has_reported = |id: &MemberId| {
             self.counts_as_exited(*id)

@@ -7,12 +7,16 @@ impl Locks {
     /// Saves that only this process can hold a lease. That is true from the end of the takeover until a peer sends a
     /// message.
     pub(super) fn save_solitude(&mut self) {
-        let votes = &self.saved_votes;
-        let is_new = votes.has_storage && !votes.is_alone && !votes.has_heard_peer;
-        if is_new && !self.bootstrap.joined.is_on_network && self.is_granting() {
+        let is_unsaved = self.saved_votes.has_storage && !self.saved_votes.is_alone;
+        if is_unsaved && self.is_provably_alone() {
             self.saved_votes.is_alone = true;
             self.save_vote();
         }
+    }
+
+    fn is_provably_alone(&self) -> bool {
+        let may_have_peers = self.saved_votes.has_heard_peer || self.bootstrap.joined.is_on_network;
+        !may_have_peers && self.is_granting()
     }
 
     /// Answers no peer until the directory shows that one may hold a lease.

@@ -24,7 +24,7 @@ impl LocksState {
     /// Whether the voters for which `have` is true are a quorum (`L2`).
     pub fn is_quorum(&self, have: impl Fn(MemberId) -> bool) -> bool {
         let count = self.voters.iter().filter(|voter| have(voter.id)).count();
-        count * 2 > self.voters.len() || count * 2 == self.voters.len() && have(self.coordinator)
+        if count * 2 == self.voters.len() { have(self.coordinator) } else { count * 2 > self.voters.len() }
     }
 }
 

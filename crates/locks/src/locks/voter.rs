@@ -79,6 +79,7 @@ impl Vote {
 
     /// Accepts a term that `from` proposes.
     pub fn accept(&mut self, now: Time, from: MemberId, ballot: Ballot, term: Term) {
+        debug_assert!(ballot >= self.promised, "a voter must keep its promise");
         self.coordinator_proposed_at =
             if from == term.coordinator { Some(now) } else { self.proposal_time(&term) };
         self.promised = ballot;
@@ -202,27 +203,7 @@ impl Locks {
         // A successor that has learned of its term from another member may still lack the list (`L16`).
         self.handover.take_if(|handover| holders.is_some() || handover.holders == Holders::TooMany);
         if !self.is_voter() {
-            if self.eligibility.lacks_state && !self.config.experiment_disables(LockRule::SyncedVoters) {
-                // This member lacks the full cluster state, so it declines to become a voter. Any message
-                // shows that to the coordinator, which can then choose another member immediately (`L12`).
-                return self.send(from, Body::Known);
-            }
-            // The coordinator invites this member to become a voter. Accept only once gossip has reported all
-            // proposed voters. If an unknown voter exited, this member would not notice, and could not
-            // continue the group without it (`L15`).
-            if next.iter().any(|id| *id != self.id && !self.peers.contains_key(id)) {
-                return;
-            }
-            let number = self.term.as_ref().map_or(0, |t| t.number);
-            if self
-                .bootstrap
-                .invitation
-                .as_ref()
-                .is_none_or(|(of, voters, _)| (*of, voters) != (number, &next))
-            {
-                self.bootstrap.invitation = Some((number, next, self.now));
-            }
-            return self.send(from, Body::Renewed { sent, at: self.now, steady, list: 0 });
+            return self.handle_invitation(from, sent, next);
         }
         if self.vote.promised.0 > 0 {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
@@ -254,6 +235,35 @@ impl Locks {
             self.vote.forgot = false;
             self.bootstrap.probation = None;
         }
+        self.update_certainty(sent, heard, next);
+        let list = self.vote.holders.as_ref().map_or(0, |(list, _)| *list);
+        self.send(from, Body::Renewed { sent, at: self.now, steady, list });
+    }
+
+    /// Handles a RENEW to a member that is not a voter yet.
+    fn handle_invitation(&mut self, from: MemberId, sent: Time, next: Vec<MemberId>) {
+        if self.eligibility.lacks_state && !self.config.experiment_disables(LockRule::SyncedVoters) {
+            // This member lacks the full cluster state, so it declines to become a voter. Any message
+            // shows that to the coordinator, which can then choose another member immediately (`L12`).
+            return self.send(from, Body::Known);
+        }
+        // The coordinator invites this member to become a voter. Accept only once gossip has reported all
+        // proposed voters. If an unknown voter exited, this member would not notice, and could not
+        // continue the group without it (`L15`).
+        if next.iter().any(|id| *id != self.id && !self.peers.contains_key(id)) {
+            return;
+        }
+        let steady = next.is_empty();
+        let number = self.term.as_ref().map_or(0, |t| t.number);
+        if self.bootstrap.invitation.as_ref().is_none_or(|(of, voters, _)| (*of, voters) != (number, &next)) {
+            self.bootstrap.invitation = Some((number, next, self.now));
+        }
+        self.send(from, Body::Renewed { sent, at: self.now, steady, list: 0 });
+    }
+
+    /// Applies what a RENEW says about the future voters (`L13`). See [`Body::Renew`] for the arguments.
+    fn update_certainty(&mut self, sent: Time, heard: Time, next: Vec<MemberId>) {
+        let steady = next.is_empty();
         if !steady && !next.contains(&self.id) {
             // The proposed voters exclude this member. That counts as a planned retirement only if the member
             // was recently in contact with the coordinator. Otherwise it is being replaced for its silence
@@ -277,8 +287,29 @@ impl Locks {
             self.vote.invited_voters.sort_unstable();
             self.vote.invited_voters.dedup();
         }
-        let list = self.vote.holders.as_ref().map_or(0, |(list, _)| *list);
-        self.send(from, Body::Renewed { sent, at: self.now, steady, list });
+    }
+
+    /// The rest of the coordinator's lease, if it forbids a vote for `candidate` (`L3`). The last `lead` of the
+    /// lease forbids nothing (`L25`).
+    fn blocking_lease(&self, coordinator: MemberId, candidate: MemberId, lead: Time) -> Option<Time> {
+        if self.config.experiment_disables(LockRule::Lease) {
+            return None;
+        }
+        // The coordinator's lease does not block the election if the coordinator has exited or is itself the
+        // candidate. Do not rely on the candidate's `gone` list for this, because it may include exits that
+        // are only presumed (`L14`).
+        if candidate == coordinator || self.has_exited(coordinator) {
+            return None;
+        }
+        // A voter that never acknowledged the coordinator's lease need not enforce it, because each candidate
+        // waits for the first lease of a term to expire anyway. A voter that learned of the term late
+        // therefore does not delay the election.
+        let has_acknowledged = self.coordinator.is_some() || self.vote.is_bound;
+        if !has_acknowledged && candidate != self.id {
+            return None;
+        }
+        let until = if self.coordinator.is_some() { self.lease_until() } else { self.vote.lease_until };
+        (self.now + lead < until).then(|| until - self.now)
     }
 
     pub(super) fn handle_prepare(&mut self, from: MemberId, ballot: Ballot, gone: &[MemberId]) {
@@ -295,22 +326,9 @@ impl Locks {
         if ballot < self.vote.promised && !is_pre_vote {
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait: 0 });
         }
-        // The coordinator's lease does not block the election if the coordinator has exited or is itself the
-        // candidate. Do not rely on the candidate's `gone` list for this, because it may include exits that
-        // are only presumed (`L14`).
-        let free = from == coordinator || self.has_exited(coordinator);
-        let lease_until = if self.coordinator.is_some() { self.lease_until() } else { self.vote.lease_until };
-        // A voter that never acknowledged the coordinator's lease need not enforce it, because each candidate
-        // waits for the first lease of a term to expire anyway. A voter that learned of the term late
-        // therefore does not delay the election.
-        let is_bound = self.coordinator.is_some() || self.vote.is_bound || from == self.id;
         let lead = if is_pre_vote && gone.is_empty() { self.pre_vote_lead() } else { 0 };
-        if self.now + lead < lease_until
-            && is_bound
-            && !free
-            && !self.config.experiment_disables(LockRule::Lease)
-        {
-            let wait = (lease_until - self.now).min(SECOND);
+        if let Some(rest) = self.blocking_lease(coordinator, from, lead) {
+            let wait = rest.min(SECOND);
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait });
         }
         if is_pre_vote {
@@ -339,7 +357,7 @@ impl Locks {
             // expired.
             self.step_down();
         }
-        if (self.leave_by.is_some() || self.has_left) && !term.voters.contains(&self.id) {
+        if self.has_begun_leave() && !term.voters.contains(&self.id) {
             self.vote.retiring_until.get_or_insert(self.now + self.config.hold);
         }
         self.vote.accept(self.now, from, ballot, term);
