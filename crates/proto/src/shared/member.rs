@@ -119,7 +119,7 @@ pub const HAS_STORAGE: u64 = 1 << 59;
 pub const SHARES_PORT: u64 = 1 << 38;
 /// Capability bit: the member polls its peers for rumors, and responds to RUMOR_POLL (`R7`, `R8`).
 pub const POLLS_RUMORS: u64 = 1 << 39;
-/// Mask of the capability bits in [`Profile::revision`]. Bits 42, 43, 61 and 62 are reserved, because earlier
+/// Mask of the capability bits in [`Profile::revision`]. Bits 42 to 44, 61 and 62 are reserved, because earlier
 /// releases set them.
 pub const CAPABILITIES: u64 = !((1 << 32) - 1);
 
