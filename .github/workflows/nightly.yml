@@ -186,6 +186,8 @@ jobs:
   histories:
     runs-on: ubuntu-24.04
     timeout-minutes: 330
+    env:
+      CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS: 'true'
     strategy:
       fail-fast: false
       matrix:
@@ -261,6 +263,8 @@ jobs:
   explore:
     runs-on: ubuntu-24.04
     timeout-minutes: 330
+    env:
+      CARGO_PROFILE_RELEASE_DEBUG_ASSERTIONS: 'true'
     strategy:
       fail-fast: false
       matrix:
