@@ -45,6 +45,8 @@ const chosen = Object.entries(options)
   .map(([name, value]) => (value === true ? `--${name}` : `--${name} ${value}`))
 /** For each part of the plan its value with and without `--quick`. */
 const PLANS = {
+  // V8 collects the garbage of a process's start only after it has been idle for a while.
+  quietMs: [12_000, 75_000],
   idleMs: [6_000, 20_000],
   updates: [8, 20],
   loadSeconds: [2, 4],

@@ -12,8 +12,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { median, quantile, sorted } from '../processes.mjs'
 
-/** After this time a process has finished the work that follows its start, such as the first garbage collections. */
-const QUIET_MS = 12_000
 const UPDATE_MS = 5_000
 /** The updates of a rate have arrived in time if all members have them this long after the last write. */
 const BEHIND_MS = 3_000
@@ -26,8 +24,8 @@ const RATES = [
 ]
 const DEATH_MS = 60_000
 
-async function idle(fleet, { idleMs }) {
-  await sleep(QUIET_MS)
+async function idle(fleet, { quietMs, idleMs }) {
+  await sleep(quietMs)
   const from = fleet.usage()
   await sleep(idleMs)
   const to = fleet.usage()
