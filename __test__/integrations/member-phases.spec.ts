@@ -19,7 +19,7 @@ const NAMES_THE_STOP = /ERR_HEARSAY_STOPPED/
 test('the table uses every export of every adapter in package.json', async (t) => {
   const { exports } = JSON.parse(readFileSync('package.json', 'utf8'))
   for (const entry of Object.keys(exports).filter((entry) => !NOT_ADAPTERS.includes(entry))) {
-    const module = await import(exports[entry].import.replace('./dist/', '../../ts/'))
+    const module = await import(exports[entry].import.replace(/^\.\/dist(.*)js$/, '../../ts$1ts'))
     const used = Object.values(HOSTS).flatMap((host) => (host.entry === entry ? host.uses : []))
     t.deepEqual([...new Set(used)].sort(), Object.keys(module).sort(), entry)
   }
