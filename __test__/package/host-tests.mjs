@@ -32,7 +32,7 @@ export const HOST_TESTS = {
   '@nestjs/core': {
     specs: ['nestjs', 'nestjs-app'],
     scenarios: ['nestjs'],
-    companions: ['@nestjs/common', '@nestjs/platform-express'],
+    companions: ['@nestjs/common', '@nestjs/platform-express', '@nestjs/platform-fastify'],
   },
   '@nestjs/microservices': { specs: ['nestjs', 'nestjs-app'], scenarios: ['nestjs'] },
   '@nestjs/platform-socket.io': {
