@@ -40,9 +40,15 @@ try {
   const old = await a.quote(id)
   console.log('a and b serve the same', old)
   await b.revalidate()
-  const fresh = await a.quote(id)
+  // A route handler responds before its revalidation has reached the other instances.
+  const deadline = Date.now() + 10_000
+  let fresh = await a.quote(id)
+  while (fresh === old || fresh !== (await b.quote(id))) {
+    if (Date.now() > deadline) throw new Error('an instance serves an old quote')
+    await sleep(50)
+    fresh = await a.quote(id)
+  }
   console.log('revalidated on b, a serves', fresh)
-  if (fresh === old || fresh !== (await b.quote(id))) throw new Error('an instance serves an old quote')
   console.log('both instances share what one has rendered')
 } finally {
   for (const child of instances) child.kill('SIGKILL')
