@@ -180,7 +180,7 @@ unix('an installation that cannot build says why, and fails', async (t) => {
   mkdirSync(programs)
   writeFileSync(join(programs, 'cargo'), '#!/bin/sh\nexit 1\n', { mode: 0o755 })
   const app = application('without-rust')
-  const env = { PATH: [programs, process.env.PATH].join(delimiter) }
+  const env = { HEARSAY_BUILT: '', PATH: [programs, process.env.PATH].join(delimiter) }
   const ended = await run('npm', ['install', ...QUIET, ...FROM_GIT], app, env)
   t.not(ended.code, 0)
   t.regex(ended.stderr, /the native addon is compiled here, which needs Rust/)
