@@ -10,16 +10,13 @@ import { type Counters, counters } from '../../ts/counters/index.ts'
 import { Cluster } from '../../ts/index.ts'
 import { createTestCluster } from '../../ts/testing.ts'
 import { child } from '../support/child.ts'
+import { fold, stopBackgroundFolds } from '../support/folds.ts'
 import { seeded } from '../support/seeded.ts'
 import { staggerTests } from '../support/stagger.ts'
 import { createSteadyCluster, extendLeases } from '../support/steady.ts'
 import { countCalls } from '../support/turns.ts'
 import { until } from '../support/until.ts'
 import { DAY } from './model.ts'
-
-// The background fold runs at a random time within four minutes, and changes the entries that these tests
-// count. Make it run at the end of that time.
-Math.random = () => 0.999
 
 const timeoutMs = 90_000
 const defaults = { profile: 'lan' } as const
@@ -28,6 +25,7 @@ const allHave = (sets: Counters[], key: string, sum: number) =>
 
 extendLeases()
 staggerTests()
+stopBackgroundFolds()
 
 test('both sides of a partition count, the sums merge, and leave loses nothing', async (t) => {
   await using members = await createTestCluster(3, defaults)
@@ -137,7 +135,7 @@ test('sums stay exact through folds, partitions, leaves and restarts from disk',
     if (step % 4 === 1) await until(() => dropped() > droppedBefore + 3)
     members.heal()
     await allHave(sets(), 'hits', added)
-    const folded = Promise.all(sets().map((set) => set.foldIfDue()))
+    const folded = Promise.all(sets().map(fold))
     for (const set of sets()) t.true(set.get('hits') <= added)
     await folded
   }
@@ -145,10 +143,11 @@ test('sums stay exact through folds, partitions, leaves and restarts from disk',
   now += 7 * DAY
   for (const place of [0, 1, 2]) await restart(place)
   await allHave(sets(), 'hits', added)
+  const first = places[0] as (typeof places)[number]
   // Locks resume after one lease, and this file's long leases outlast the 30 s for which a fold waits.
-  await places[0]?.cluster.lock('resumed', () => {}, { timeoutMs })
-  await places[0]?.set.foldIfDue()
-  const { state } = (places[0] as (typeof places)[number]).cluster.namespace('counters/views')
+  await first.cluster.lock('resumed', () => {}, { timeoutMs })
+  await fold(first.set)
+  const { state } = first.cluster.namespace('counters/views')
   t.deepEqual(state.keys(), ['\0', 'hits\0'])
   await allHave(sets(), 'hits', added)
 })
@@ -166,13 +165,13 @@ test('a member that is joining, or whose store has rejected entries, does not fo
   const full = { code: 'store-full', evidence: { refused: 1 } }
   for (const lacking of [{ ready: false }, { problems: [full] }]) {
     cluster.health = () => ({ ...health(), ...lacking }) as never
-    await set.foldIfDue()
+    await fold(set)
     t.deepEqual(state.keys(), [part])
   }
   cluster.health = health
   t.true(health().problems.some(({ code }) => code === 'counters-stalled'))
   state.set(`${part}-late`, '10')
-  await set.foldIfDue()
+  await fold(set)
   t.deepEqual([state.keys(), set.entries()], [['\0', 'hits\0'], [['hits', 11]]])
 })
 
@@ -188,12 +187,12 @@ test('a counter set at its quota folds all counters', async (t) => {
   }
   await addTo('old')
   now += 2 * DAY
-  await set.foldIfDue()
+  await fold(set)
   await addTo('old')
   await addTo('new')
   cluster.namespace('counters/views', { quota: { entriesMax: state.size } })
   now += 2 * DAY
-  await set.foldIfDue()
+  await fold(set)
   t.deepEqual([state.size, set.get('new/0'), set.get('old/0')], [81, 1, 2])
 })
 
@@ -209,7 +208,7 @@ test('counters that fill their quota before their first fold can be deleted, and
   t.throws(() => state.set('1\0', 1), { code: 'ERR_HEARSAY_QUOTA' }, 'no waiver is left open')
   for (let i = 0; i < 2; i++) {
     now += 2 * DAY
-    await set.foldIfDue()
+    await fold(set)
   }
   t.deepEqual(state.keys(), ['\0'])
   set.add('new')
@@ -265,7 +264,7 @@ test('counters that fill the store before their first fold expire, but not early
   set.flush()
   for (const left of [5, 0]) {
     now += 2 * DAY
-    await set.foldIfDue()
+    await fold(set)
     t.is(set.entries().length, left)
   }
 })

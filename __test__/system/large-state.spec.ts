@@ -3,7 +3,10 @@ import test from 'ava'
 import { counters } from '../../ts/counters/index.ts'
 import { Cluster } from '../../ts/index.ts'
 import { routes } from '../../ts/operation/http/routes.ts'
+import { stopBackgroundFolds } from '../support/folds.ts'
 import { until } from '../support/until.ts'
+
+stopBackgroundFolds()
 
 test.serial('additions wait in memory while the state is full, and health says so', async (t) => {
   await using cluster = await Cluster.start({ logger: {} })
