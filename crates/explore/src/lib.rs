@@ -8,6 +8,7 @@
 pub mod forming;
 mod knowledge;
 mod machine;
+mod operator;
 mod search;
 mod world;
 

@@ -163,7 +163,9 @@ impl Search {
         state.is_over = true;
         if self.0.checks_recovery {
             world.heal();
-            state.is_stuck = !world.run_until(RECOVERY, World::has_recovered);
+            let recovers = |world: &mut World| world.run_until(RECOVERY, World::has_recovered);
+            let has_recovered = recovers(world) || (world.give_up_uninformed_voters() && recovers(world));
+            state.is_stuck = !has_recovered;
         }
     }
 
