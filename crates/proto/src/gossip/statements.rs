@@ -129,10 +129,11 @@ impl Gossip {
     /// Refutes a false statement about this member's liveness by raising its incarnation number (`D13`). A statement
     /// needs refuting if it has a higher incarnation, or denies that this member is alive at the current one.
     fn handle_statement_about_me(&mut self, now: Now, from: MemberId, statement: &Statement) {
-        if self.leave.has_begun() {
+        let Member { incarnation: mine, liveness, .. } = self.member_table.me();
+        // Until it announces its leave, a member must stay live to hand over its locks and writes.
+        if liveness == Liveness::Left {
             return;
         }
-        let mine = self.member_table.me().incarnation;
         let is_accusation = statement.liveness != Liveness::Alive;
         let accuser = statement.accusers.first().map_or(from, |a| a.id);
         if statement.liveness == Liveness::Suspect && accuser == from && statement.incarnation <= mine {

@@ -14,6 +14,7 @@ mod histories;
 mod holder_writes;
 mod joining;
 mod large;
+mod leaving;
 mod locks;
 mod meeting;
 mod network;
