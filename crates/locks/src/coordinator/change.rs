@@ -60,7 +60,7 @@ impl Context<'_> {
 
 impl Coordinator {
     /// Lets a member that ignored its invitation while it caught up become a voter without further delay.
-    pub(super) fn handle_caught_up(&mut self, id: MemberId) {
+    pub fn handle_caught_up(&mut self, id: MemberId) {
         if self.unresponsive.remove(&id).is_some() {
             self.next_voter_review_at = 0;
         } else if let Some(progress) = self.progress.get_mut(&id) {

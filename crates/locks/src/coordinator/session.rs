@@ -67,9 +67,6 @@ impl Coordinator {
     /// Handles a member's SYNC (all its requests), BEAT (session renewal), LOCK (acquire), DONE (release) or
     /// GOT (ack of a grant).
     pub fn handle(&mut self, context: &mut Context<'_>, from: MemberId, body: Body) {
-        if body == Body::CaughtUp {
-            return self.handle_caught_up(from);
-        }
         let (Body::Sync { at, .. }
         | Body::Beat { at, .. }
         | Body::Lock { at, .. }

@@ -385,6 +385,10 @@ impl Locks {
                 return self.record_probe_response(from);
             }
             Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),
+            // It is sent only once, and may cross a new term.
+            Body::CaughtUp => {
+                return self.with_coordinator(|coordinator, _| coordinator.handle_caught_up(from));
+            }
             Body::Absorb { above } => return self.handle_absorb(from, above),
             Body::Absorbed(term) => {
                 return self.with_coordinator(|coordinator, _| coordinator.handle_absorbed(term));
