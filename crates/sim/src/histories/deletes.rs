@@ -1,7 +1,8 @@
 //! Random histories of writes and deletes in small clusters with splits, absences beyond the life of
 //! tombstones, restarts (half of the histories with disks) and clocks that are off. No member that has seen a
 //! delete may see the deleted value again. A write that neither this member nor the deleting one had seen may
-//! appear once the tombstone has expired.
+//! appear once the tombstone has expired. Two more documented cases need a third side: a later deleted value may
+//! replace such a write, and a member that never had the value may accept it during another partition.
 //!
 //! With [`Style::ttls`] the keys have short tombstones (`S10`). Even keys always get the same TTL, and the
 //! rule above holds for them. Odd keys get any TTL or none. One of their values may appear after a newer
@@ -46,6 +47,9 @@ struct Seen {
     values_at: Vec<BTreeSet<(Key, Version)>>,
     /// For each write, the values of its key that its writer had been told of.
     known_to_writer: BTreeMap<(Key, Version), BTreeSet<Version>>,
+    /// For each host, the deleted keys that show an unseen write.
+    survivors: Vec<BTreeSet<Key>>,
+    is_partitioned: bool,
     /// When each write was made, in seconds.
     written_at: BTreeMap<Version, f64>,
     back: Vec<String>,
@@ -69,14 +73,23 @@ impl Seen {
     fn forget(&mut self, host: usize) {
         self.newest[host].clear();
         self.values_at[host].clear();
+        self.survivors[host].clear();
     }
 
     /// Whether the value `old` must not appear on `host`, which has seen the later write `newest`.
     fn is_replaced(&self, host: usize, key: &Key, old: Version, newest: Version, at: f64) -> bool {
         let is_remembered = self.written_at.get(&newest).is_some_and(|of| at < of + REMEMBERED.as_secs_f64());
-        is_remembered && !has_mixed_ttls(key)
-            || self.values_at[host].contains(&(key.clone(), old))
-            || self.known_to_writer.get(&(key.clone(), newest)).is_some_and(|known| known.contains(&old))
+        if is_remembered && !has_mixed_ttls(key) {
+            return true;
+        }
+        let was_seen_here = self.values_at[host].contains(&(key.clone(), old));
+        let was_seen_by_writer =
+            self.known_to_writer.get(&(key.clone(), newest)).is_some_and(|known| known.contains(&old));
+        // Short tombstones do not depend on coverage, so its limits excuse nothing there.
+        if key.starts_with(NAMESPACED) {
+            return was_seen_here || was_seen_by_writer;
+        }
+        !self.survivors[host].contains(key) && (was_seen_here || was_seen_by_writer && !self.is_partitioned)
     }
 
     fn told(&mut self, host: usize, at: f64, event: &Event) {
@@ -102,10 +115,13 @@ impl Seen {
                             .push(format!("{at:.1} s: {key} of {written:.1?} s came back at host {host}"));
                     } else if gone && !deleted {
                         self.figures.count("unseen writes that survive a delete", 1);
+                        self.survivors[host].insert(named.0.clone());
                     }
                     self.newest[host].insert(change.entry.key.clone(), (newest, gone));
                 }
-                if !deleted {
+                if deleted {
+                    self.survivors[host].remove(&named.0);
+                } else {
                     self.values_at[host].insert(named);
                 }
             }
@@ -243,7 +259,8 @@ impl History {
         let mut world = World::new(self.seed, self.members, config);
         let newest = vec![BTreeMap::new(); self.members];
         let values_at = vec![BTreeSet::new(); self.members];
-        let seen = Seen { newest, values_at, ..Seen::default() };
+        let survivors = vec![BTreeSet::new(); self.members];
+        let seen = Seen { newest, values_at, survivors, ..Seen::default() };
         let seen = world.collect_events(seen, move |seen, now, host, event| {
             let at = now.0 as f64 / 1e9;
             if let (true, Event::StateChanged(Change { kind, entry, .. })) = (style.trace, event) {
@@ -269,6 +286,8 @@ impl History {
             let mut seen = seen.borrow_mut();
             match timed.fault {
                 Fault::Crash { host } | Fault::Start { host } => seen.forget(host),
+                Fault::Partition { .. } => seen.is_partitioned = true,
+                Fault::Heal => seen.is_partitioned = false,
                 Fault::Write { .. } => seen.figures.count("writes", 1),
                 Fault::Delete { .. } => seen.figures.count("deletes", 1),
                 _ => {}

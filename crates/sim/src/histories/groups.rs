@@ -15,6 +15,8 @@ use crate::world::World;
 
 /// A fault this shortly before a bootstrap may have hidden the running members from the founder.
 const FAULT_HIDES: Duration = Duration::from_secs(10);
+/// The one-way delays from a member's agreement to the bootstrap, at most.
+const AGREEMENT_DELAYS: u32 = 8;
 /// From this share of lost datagrams on, all calls to a restarted seed may fail.
 pub const HEAVY_LOSS: f64 = 0.1;
 
@@ -29,6 +31,9 @@ pub struct Groups {
     hidden_at: Option<Mono>,
     /// The last term that each process has known, by group.
     known: BTreeMap<(MemberId, u64), Term>,
+    /// For each key of `known`, the last time at which the process was seen not to know that group.
+    unaware_at: BTreeMap<(MemberId, u64), Mono>,
+    recorded_at: Mono,
     /// The groups whose founders knew of another group's running voters, or whose seeds had the voters' directories.
     /// No fault excuses those.
     informed: BTreeSet<u64>,
@@ -53,8 +58,10 @@ impl Groups {
             let key = (gossip.id(), term.group);
             if self.known.get(&key) != Some(term) {
                 self.known.insert(key, term.clone());
+                self.unaware_at.entry(key).or_insert(self.recorded_at);
             }
         }
+        self.recorded_at = world.now;
     }
 
     /// Whether a process without a disk is a voter in the last term that any process has known, or in
@@ -116,7 +123,12 @@ impl Groups {
             others.iter().filter(is_survivor).map(|(at, gossip)| (gossip.id(), *at)).collect()
         };
         let known = founders.iter().flat_map(|(_, g)| self.known.range((g.id(), 0)..=(g.id(), u64::MAX)));
-        let known = known.map(|(_, term)| term).filter(|term| term.group != group);
+        // What a peer of the initiator learns after it has agreed may come too late.
+        let is_late = |key: &(MemberId, u64)| {
+            let is_recent = |at: &Mono| *at + world.network.delay * AGREEMENT_DELAYS > world.now;
+            key.0 != initiator.id() && self.unaware_at.get(key).is_some_and(is_recent)
+        };
+        let known = known.filter(|(key, term)| term.group != group && !is_late(key)).map(|(_, term)| term);
         let votes = founders.iter().flat_map(|(at, _)| saved_votes(world, *at));
         let saved = votes.filter_map(|vote| Some(&vote.terms.as_ref()?.current));
         let saved = saved.filter(|term| term.group != group);
@@ -204,7 +216,7 @@ pub fn has_saved_term(world: &World, host: usize) -> bool {
 }
 
 /// Whether a voter of the newest term or proposal has exited and left no vote: it had no disk, has lost it, or crashed
-/// before its first write. Once all hosts are back, only that excuses stopped locks.
+/// before its first write in that group. Once all hosts are back, only that excuses stopped locks.
 pub fn lacks_saved_voter(world: &World) -> bool {
     let votes = || (0..world.hosts.len()).flat_map(|host| saved_votes(world, host));
     let running = world.members().filter_map(|(_, gossip)| gossip.locks_term().cloned());
@@ -213,9 +225,12 @@ pub fn lacks_saved_voter(world: &World) -> bool {
     let saved = votes().flat_map(|vote| vote.terms.clone()).chain(noted);
     let newest = saved.chain(running).max_by_key(VotedTerms::rank);
     let has_exited = |id| world.members().all(|(_, gossip)| gossip.id() != id);
-    let is_unsaved = |id| votes().all(|saved| saved.vote.id != id);
+    let is_unsaved = |id, term: &Term| {
+        let predates = |saved: &SavedVote| term.number == 1 && (1..term.group).contains(&saved.vote.group);
+        votes().filter(|saved| saved.vote.id == id).all(predates)
+    };
     match newest {
-        Some(terms) => terms.voters().any(|id| has_exited(id) && is_unsaved(id)),
+        Some(terms) => terms.voters().any(|id| has_exited(id) && is_unsaved(id, &terms.current)),
         None => world.config.locks.is_bootstrap_manual,
     }
 }

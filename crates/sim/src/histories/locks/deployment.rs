@@ -32,6 +32,8 @@ const MOST: Duration = Duration::from_secs(9);
 /// Longest time from the start of all members to the first lock. The founder waits for the leases of seeds
 /// that it has not met (`L17`).
 const FIRST: Duration = Duration::from_secs(7);
+/// Longest time between the starts of two killed members.
+const START_GAP: Duration = Duration::from_millis(500);
 /// Time after which a cluster counts as one in which nobody ever gets the lock again.
 const NEVER: Duration = Duration::from_secs(60);
 
@@ -182,15 +184,33 @@ fn scale(c: &mut Cluster, rng: &mut Rng, together: bool) -> Duration {
     shrunk.max(grown)
 }
 
+fn includes_all_voters(c: &Cluster, hosts: &[usize]) -> bool {
+    let ids = c.ids();
+    let terms = c.world.members().filter_map(|(_, gossip)| gossip.locks_term());
+    let newest = terms.max_by_key(|term| term.base);
+    newest.is_some_and(|term| term.voters.iter().filter_map(|id| ids.get(id)).all(|at| hosts.contains(at)))
+}
+
 fn kill_half(c: &mut Cluster, rng: &mut Rng) -> Duration {
     let living = c.living();
     let half: Vec<usize> = rng.distinct(living.len() / 2, living.len()).iter().map(|n| living[*n]).collect();
-    let killed = bear(c, "half killed", MOST, |c| half.iter().for_each(|host| c.crash(*host)));
+    let kill = |c: &mut Cluster| half.iter().for_each(|host| c.crash(*host));
+    // A new group waits for every seed, and then for the leases of the old one (`L17`).
+    let needs_new_group = includes_all_voters(c, &half);
+    let killed = if needs_new_group {
+        kill(c);
+        load(c, Duration::from_secs(5));
+        c.figures.count("all voters killed", 1);
+        Duration::ZERO
+    } else {
+        bear(c, "half killed", MOST, kill)
+    };
     // Processes that ended without enough witnesses are known to have ended once others have their addresses.
-    bear(c, "half started", MOST, |c| {
+    let within = if needs_new_group { START_GAP * half.len() as u32 + MOST } else { MOST };
+    bear(c, "half started", within, |c| {
         for host in &half {
             c.start(*host);
-            load(c, between(rng, 0, 500));
+            load(c, between(rng, 0, START_GAP.as_millis() as usize));
         }
         load(c, Duration::from_secs(5));
     });

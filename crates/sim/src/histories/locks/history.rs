@@ -247,12 +247,13 @@ fn strand(c: &mut Cluster) {
     c.hold_for = None;
     c.lock(hosts[0], 70, Duration::from_secs(10));
     c.run_between(8_000, 12_000);
-    if let Some(coordinator) = c.coordinator() {
-        let others: Vec<usize> = hosts[1..].iter().copied().filter(|host| *host != coordinator).collect();
-        c.world.network.partition(|host| u32::from(host == coordinator || host == others[0]));
+    let coordinator = c.coordinator();
+    let mut others = hosts[1..].iter().copied().filter(|host| Some(*host) != coordinator);
+    if let (Some(coordinator), Some(stranded), Some(rival)) = (coordinator, others.next(), others.next()) {
+        c.world.network.partition(|host| u32::from(host == coordinator || host == stranded));
         c.run_between(0, 1_500);
-        c.lock(others[0], 71, Duration::from_secs(5));
-        c.lock(others[1], 71, Duration::from_secs(20));
+        c.lock(stranded, 71, Duration::from_secs(5));
+        c.lock(rival, 71, Duration::from_secs(20));
         c.run_for(Duration::from_secs(12));
         c.world.network.heal();
     }
@@ -523,7 +524,11 @@ fn resume_stopped_locks(
     waits: &mut BTreeSet<(usize, u64)>,
     from: usize,
 ) -> Result<(), String> {
-    if !has_lost_voters(c) && !reports_missing_host(c, waits) && !lacks_saved_voter(&c.world) {
+    let is_explained = has_lost_voters(c)
+        || reports_missing_host(c, waits)
+        || reports_missing_seeds(c, waits)
+        || lacks_saved_voter(&c.world);
+    if !is_explained {
         return Err("no lock within 90 s".to_owned());
     }
     if c.living().len() < c.hosts() {
@@ -585,4 +590,13 @@ fn reports_missing_host(c: &Cluster, waits: &BTreeSet<(usize, u64)>) -> bool {
     let is_reported =
         waits.iter().all(|(host, _)| reports(host) || coordinator_of(*host).is_some_and(reports));
     is_first && c.living().len() < c.hosts() && is_reported
+}
+
+/// Whether each request in `waits` is on a member whose seeds are all down, and which reports that it gets no locks.
+fn reports_missing_seeds(c: &Cluster, waits: &BTreeSet<(usize, u64)>) -> bool {
+    waits.iter().all(|(host, _)| {
+        let has_joined = c.world.gossip(*host).is_some_and(|gossip| gossip.locks_term().is_some());
+        let has_seed = c.world.seeds_of(*host).iter().any(|seed| c.world.is_up(*seed));
+        !has_joined && !has_seed && reports_no_locks(&c.world, *host)
+    })
 }
