@@ -11,6 +11,8 @@ use crate::peer::Peer;
 use crate::types::*;
 
 pub const GROUP_QUERY_INTERVAL: Time = 150 * MS;
+/// Interval between the queries of a member that waits for an operator or for directories, which can take long.
+const WAITING_QUERY_INTERVAL: Time = 2 * SECOND;
 /// In a large cluster, the interval between queries to all peers is this long for each of them. Faster rounds
 /// would overload the members, whose late agreements then never count.
 const QUERY_INTERVAL_PER_PEER: Time = MS;
@@ -67,6 +69,16 @@ impl Locks {
                 self.bootstrap.term_queried_at = self.now;
                 self.send(from, Body::Ask { urgent: false, bootstrap_at: None });
             }
+        }
+    }
+
+    /// Asks one random peer for its term, while this member may not bootstrap. Only some heartbeats carry a term, and
+    /// those may always go to other members.
+    pub(super) fn ask_for_running_group(&mut self) {
+        if self.now >= self.bootstrap.term_queried_at + WAITING_QUERY_INTERVAL {
+            self.bootstrap.term_queried_at = self.now;
+            let asked = self.random_live_peers(1);
+            self.send_all(asked, &Body::Ask { urgent: false, bootstrap_at: None });
         }
     }
 

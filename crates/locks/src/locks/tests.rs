@@ -222,3 +222,38 @@ fn only_a_new_proposal_gives_its_coordinator_a_lease() {
     // The repeated term may have been decided long ago, and its voters may have elected another coordinator since.
     assert!(!has_lease(Some((Ballot(1, me), term(3, me)))));
 }
+
+/// Returns a member that has waited 10 s for the last voters' directories, and its queries. Its peers answer with `reply`.
+fn wait_for_directories(reply: &LockMessage) -> (Locks, usize) {
+    let (mut member, mut queries) = (member(0, 0), 0);
+    member.set_joined(Joined { must_resume: true, ..member.bootstrap.joined.clone() }, 0);
+    member.lock(START, 5, 30 * SECOND);
+    for now in (1..100).map(|step| START + step * 100 * MS) {
+        member.handle_timeout(now);
+        while let Some((to, message)) = member.poll_message() {
+            if let Body::Ask { bootstrap_at, .. } = message.body {
+                assert_eq!(bootstrap_at, None);
+                queries += 1;
+                member.handle(now, to, reply.clone());
+            }
+        }
+    }
+    (member, queries)
+}
+
+#[test]
+fn a_member_that_waits_for_directories_finds_a_running_group_without_heartbeats() {
+    let coordinator = MemberId(1);
+    let term =
+        Term { group: 7, number: 2, coordinator, voters: vec![coordinator], base: 1, merged_into: None };
+    let (member, _) =
+        wait_for_directories(&LockMessage { group: 7, term: 2, body: Body::Term(term.clone()) });
+    assert_eq!(member.term(), Some(&term));
+}
+
+#[test]
+fn a_member_that_waits_for_directories_queries_one_peer_every_two_seconds() {
+    let (member, queries) =
+        wait_for_directories(&LockMessage { group: 0, term: 0, body: Body::Nothing { agrees: None } });
+    assert_eq!((member.term(), queries), (None, 5));
+}
