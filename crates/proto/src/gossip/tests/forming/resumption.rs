@@ -298,5 +298,7 @@ fn a_long_wait_costs_few_queries() {
         of_kind.map(|(_, count)| *count).sum::<u64>()
     };
     // Each of two members polls the other every 8 s, and gets an answer.
-    assert_eq!((sent("directories"), sent("locks")), (16, 0));
+    assert_eq!(sent("directories"), 16);
+    // The member that wants a lock also asks for a running group, at the first tick after every 2 s.
+    assert_eq!(sent("locks"), 15);
 }
