@@ -2,7 +2,7 @@
 //! tombstones, restarts (half of the histories with disks) and clocks that are off. No member that has seen a
 //! delete may see the deleted value again. A write that neither this member nor the deleting one had seen may
 //! appear once the tombstone has expired. Two more documented cases need a third side: a later deleted value may
-//! replace such a write, and a member that never had the value may accept it during another partition.
+//! replace such a write, and a member that never had the value may accept it while cut off from the deleting one.
 //!
 //! With [`Style::ttls`] the keys have short tombstones (`S10`). Even keys always get the same TTL, and the
 //! rule above holds for them. Odd keys get any TTL or none. One of their values may appear after a newer
@@ -49,7 +49,10 @@ struct Seen {
     known_to_writer: BTreeMap<(Key, Version), BTreeSet<Version>>,
     /// For each host, the deleted keys that show an unseen write.
     survivors: Vec<BTreeSet<Key>>,
-    is_partitioned: bool,
+    /// The hosts on one side of the current partition; empty without one.
+    side: Vec<usize>,
+    /// The host that made each write.
+    written_by: BTreeMap<Version, usize>,
     /// When each write was made, in seconds.
     written_at: BTreeMap<Version, f64>,
     back: Vec<String>,
@@ -89,7 +92,9 @@ impl Seen {
         if key.starts_with(NAMESPACED) {
             return was_seen_here || was_seen_by_writer;
         }
-        !self.survivors[host].contains(key) && (was_seen_here || was_seen_by_writer && !self.is_partitioned)
+        let is_apart = |writer: &usize| self.side.contains(writer) != self.side.contains(&host);
+        let is_cut_off = self.written_by.get(&newest).is_some_and(is_apart);
+        !self.survivors[host].contains(key) && (was_seen_here || was_seen_by_writer && !is_cut_off)
     }
 
     fn told(&mut self, host: usize, at: f64, event: &Event) {
@@ -101,6 +106,7 @@ impl Seen {
                 // The writer is the first to be told of a write.
                 if !self.known_to_writer.contains_key(&named) {
                     self.written_at.insert(version, at);
+                    self.written_by.insert(version, host);
                     let of_key = self.values_at[host].iter().filter(|(key, _)| *key == named.0);
                     self.known_to_writer.insert(named.clone(), of_key.map(|(_, of)| *of).collect());
                 }
@@ -286,8 +292,8 @@ impl History {
             let mut seen = seen.borrow_mut();
             match timed.fault {
                 Fault::Crash { host } | Fault::Start { host } => seen.forget(host),
-                Fault::Partition { .. } => seen.is_partitioned = true,
-                Fault::Heal => seen.is_partitioned = false,
+                Fault::Partition { ref hosts } => seen.side.clone_from(hosts),
+                Fault::Heal => seen.side.clear(),
                 Fault::Write { .. } => seen.figures.count("writes", 1),
                 Fault::Delete { .. } => seen.figures.count("deletes", 1),
                 _ => {}

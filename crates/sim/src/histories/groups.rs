@@ -216,7 +216,8 @@ pub fn has_saved_term(world: &World, host: usize) -> bool {
 }
 
 /// Whether a voter of the newest term or proposal has exited and left no vote: it had no disk, has lost it, or crashed
-/// before its first write in that group. Once all hosts are back, only that excuses stopped locks.
+/// before its first write. Most voters of a new group may also have exited with an earlier group as their last vote. Once
+/// all hosts are back, only these cases excuse stopped locks.
 pub fn lacks_saved_voter(world: &World) -> bool {
     let votes = || (0..world.hosts.len()).flat_map(|host| saved_votes(world, host));
     let running = world.members().filter_map(|(_, gossip)| gossip.locks_term().cloned());
@@ -225,14 +226,16 @@ pub fn lacks_saved_voter(world: &World) -> bool {
     let saved = votes().flat_map(|vote| vote.terms.clone()).chain(noted);
     let newest = saved.chain(running).max_by_key(VotedTerms::rank);
     let has_exited = |id| world.members().all(|(_, gossip)| gossip.id() != id);
-    let is_unsaved = |id, term: &Term| {
-        let predates = |saved: &SavedVote| term.number == 1 && (1..term.group).contains(&saved.vote.group);
-        votes().filter(|saved| saved.vote.id == id).all(predates)
+    let is_unsaved = |id| votes().all(|saved| saved.vote.id != id);
+    let Some(terms) = newest else { return world.config.locks.is_bootstrap_manual };
+    let term = &terms.current;
+    let missed_group = |id| {
+        has_exited(id)
+            && votes().any(|saved| saved.vote.id == id && (1..term.group).contains(&saved.vote.group))
     };
-    match newest {
-        Some(terms) => terms.voters().any(|id| has_exited(id) && is_unsaved(id, &terms.current)),
-        None => world.config.locks.is_bootstrap_manual,
-    }
+    let have_most_missed_group =
+        term.number == 1 && !term.is_quorum(&BTreeSet::new(), |id| !missed_group(id));
+    have_most_missed_group || terms.voters().any(|id| has_exited(id) && is_unsaved(id))
 }
 
 fn running_voters(world: &World, term: &Term) -> usize {
