@@ -193,6 +193,7 @@ impl Locks {
     /// addresses at which an unknown process may be running.
     pub fn set_joined(&mut self, joined: Joined, unknown_seeds: usize) {
         self.bootstrap.joined = joined;
+        self.bootstrap.is_joined_outdated = !self.lacks_group();
         self.bootstrap.unknown_seeds = unknown_seeds;
     }
 

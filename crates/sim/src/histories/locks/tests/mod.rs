@@ -46,6 +46,41 @@ fn the_histories_find_a_second_group_if_most_seeds_or_most_directories_suffice()
     }
 }
 
+/// A cancelled request runs the timers of the locks, without a new look at the seeds and directories.
+#[test]
+fn a_survivor_that_cancels_requests_bootstraps_no_group_until_the_servers_are_back() {
+    const JOB: usize = 3;
+    let second = Duration::from_secs(1);
+    for has_disks in [false, true] {
+        let mut c = Cluster::new(1, 4, Config::lan(), false);
+        let mut job = Config::lan();
+        job.locks.declines_to_vote = true;
+        c.world.configure(JOB, job);
+        c.seeds = Some(vec![0, 1, 2]);
+        if has_disks {
+            c.add_disks(second / 1_000);
+        }
+        (0..=JOB).for_each(|host| c.start(host));
+        c.bootstrap();
+        c.run_for(second * 10);
+        let group = |c: &Cluster| c.world.gossip(JOB).unwrap().locks_term().unwrap().group;
+        let before = group(&c);
+        (0..JOB).for_each(|host| c.crash(host));
+        let waiting = c.lock(JOB, 1, second * 60).unwrap();
+        let cancelled = Vec::from_iter((2..1_000).map(|key| c.lock(JOB, key, second * 60).unwrap()));
+        for request in cancelled {
+            c.run_for(second / 250);
+            c.release(JOB, request);
+        }
+        assert_eq!(group(&c), before, "with disks: {has_disks}");
+        (0..JOB).for_each(|host| c.start(host));
+        c.run_for(second * 20);
+        let check = c.check.borrow();
+        assert_eq!(check.failure, None);
+        assert!(check.granted.iter().any(|(_, host, request)| (*host, *request) == (JOB, waiting)));
+    }
+}
+
 /// Two members outlive all voters. More processes exit than their table of exits has room for.
 #[test]
 fn survivors_remember_the_exits_of_the_previous_voters_in_a_new_group() {
