@@ -163,11 +163,12 @@ impl Messenger {
         }
         self.remote.round_trip = view.round_trips.farthest();
         let change = self.ring.set_peers(std::mem::take(&mut view.peers), scope);
+        // Calls wait for a departed member by its round trip, which the new view no longer has.
+        for id in change.iter().flat_map(|change| &change.gone) {
+            self.handle_member_gone(now, *id);
+        }
         self.exchange.set_view(&view, self.member_count());
         let Some(change) = change else { return };
-        for id in change.gone {
-            self.handle_member_gone(now, id);
-        }
         if change.ids_changed {
             self.block.schedule_rebuild(now);
             if change.mode_changed {

@@ -7,6 +7,7 @@ mod backlog;
 mod common;
 #[path = "../../../proto/tests/counting/mod.rs"]
 mod counting;
+mod distance;
 mod log;
 mod pair;
 mod positions;
