@@ -54,6 +54,9 @@ pub struct CatchUp {
     locks: Option<Wait>,
     /// Set from the return of a dead member until the heal is reported.
     heal: Option<Wait>,
+    /// Whether a missed write did not fit in the store, so that this member cannot catch up. It outlasts a restart of
+    /// the waits, because anti-entropy is then paused and would not notice again.
+    lacks_room: bool,
     /// Emptied when no wait is left.
     sources: BTreeMap<MemberId, Source>,
     /// When to compare Merkle roots with a source.
@@ -79,13 +82,11 @@ struct Wait {
     until: Moment,
     /// When one of the missed writes last arrived, or else when the wait began.
     progress_at: Mono,
-    /// Whether a missed write did not fit in the store, so that this member cannot catch up.
-    lacks_room: bool,
 }
 
 impl Wait {
     fn new(now: Now, clock: Second) -> Wait {
-        Wait { since: now.mono, until: Moment::after(now, clock), progress_at: now.mono, lacks_room: false }
+        Wait { since: now.mono, until: Moment::after(now, clock), progress_at: now.mono }
     }
 
     fn abandoned_at(&self) -> Mono {
@@ -100,6 +101,7 @@ impl CatchUp {
         CatchUp {
             locks: None,
             heal: None,
+            lacks_room: false,
             sources: BTreeMap::new(),
             compare_at: Mono::FAR,
             comparison_gap: Duration::from_secs(1) / per_second as u32,
@@ -109,6 +111,7 @@ impl CatchUp {
     /// Makes locks wait, because this member may have missed writes by lock holders up to the current second
     /// `clock`.
     pub fn begin_lock_wait(&mut self, now: Now, clock: Second) {
+        self.lacks_room &= self.is_waiting(now.mono);
         self.locks = Some(Wait::new(now, clock));
         // The voters of an earlier wait may belong to another group.
         self.sources.retain(|_, source| source.was_separated);
@@ -117,8 +120,13 @@ impl CatchUp {
     /// Makes the report of a heal wait, because a dead member has returned in the second `clock`. A further return
     /// is no progress, or steady churn would postpone the report forever.
     pub fn begin_heal_wait(&mut self, now: Now, clock: Second) {
+        self.lacks_room &= self.is_waiting(now.mono);
         let progress_at = self.heal.as_ref().map_or(now.mono, |wait| wait.progress_at);
         self.heal = Some(Wait { progress_at, ..Wait::new(now, clock) });
+    }
+
+    fn is_waiting(&self, now: Mono) -> bool {
+        self.locks.iter().chain(&self.heal).any(|wait| wait.abandoned_at() > now)
     }
 
     /// Adds a live peer from which this member was separated, after a wait has begun. `members` is the number of
@@ -260,7 +268,7 @@ impl CatchUp {
     /// arrive, however slow the link is, unless this member lacks the room for all of them.
     pub fn record_entry(&mut self, now: Mono, written: Second) {
         for wait in self.locks.iter_mut().chain(&mut self.heal) {
-            if wait.abandoned_at() > now && written < wait.until.stamped && !wait.lacks_room {
+            if wait.abandoned_at() > now && written < wait.until.stamped && !self.lacks_room {
                 wait.progress_at = now;
             }
         }
@@ -269,7 +277,7 @@ impl CatchUp {
     /// Records that a repaired entry did not fit in the store. Each later delete makes room for one more
     /// missed write, which would prolong the wait for as long as the store is full.
     pub fn record_lack_of_room(&mut self) {
-        self.locks.iter_mut().chain(&mut self.heal).for_each(|wait| wait.lacks_room = true);
+        self.lacks_room = true;
     }
 
     /// When the next comparison is due, or the heal is overdue.
@@ -432,6 +440,18 @@ mod tests {
         catch_up.record_entry(at(25), Second(90));
         assert!(catch_up.may_lack_lock_writes(at(29)));
         assert!(catch_up.has_abandoned_lock_wait(at(30)) && catch_up.is_heal_overdue(at(30)));
+    }
+
+    #[test]
+    fn lack_of_room_outlasts_a_restart_of_the_waits_but_not_their_end() {
+        let is_prolonged = |restart: u64| {
+            let mut catch_up = waiting(5);
+            catch_up.record_lack_of_room();
+            catch_up.begin_lock_wait(Now { mono: at(restart), wall: Wall(100_000) }, Second(100));
+            catch_up.record_entry(at(restart + 25), Second(90));
+            catch_up.may_lack_lock_writes(at(restart + 30))
+        };
+        assert_eq!([1, 29, 30].map(is_prolonged), [false, false, true]);
     }
 
     #[test]
