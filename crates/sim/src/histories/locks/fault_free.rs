@@ -18,6 +18,8 @@ const MEET: Duration = Duration::from_secs(45);
 const FRESH: u128 = 1_000;
 /// With disks this slow, two leaves in a row can outlast the leases of other holders (`L16`).
 const SLOW_DISK: Duration = Duration::from_millis(300);
+/// The guarantees assume that clocks differ by less.
+const SKEW_MAX: Duration = Duration::from_secs(10);
 
 /// Failures of availability, each with the host whose lock was late or lost.
 type Outages = Vec<(usize, String)>;
@@ -111,8 +113,14 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) -> Outages {
     let mut left = Vec::new();
     for _ in 0..1 + usize::from(living.len() > 3 && rng.chance(0.3)) {
         let leaver = c.coordinator().filter(|_| rng.chance(0.7)).unwrap_or_else(|| any(c));
-        // Jobs lose their locks when the last server stops (`L34`).
-        let is_successor = |host: &usize| *host != leaver && !left.contains(host) && !c.jobs.contains(host);
+        // When the last voter stops, jobs lose their locks (`L34`), and so do members that a wrong clock keeps
+        // from voting (`L20`).
+        let skew_ms =
+            |host: usize| c.world.hosts[host].clock_offset_ms - c.world.hosts[leaver].clock_offset_ms;
+        let can_vote = |host: usize| {
+            !c.jobs.contains(&host) && Duration::from_millis(skew_ms(host).unsigned_abs()) <= SKEW_MAX
+        };
+        let is_successor = |host: &usize| *host != leaver && !left.contains(host) && can_vote(*host);
         if leaver < c.servers && !living.iter().any(is_successor) {
             break;
         }

@@ -46,6 +46,29 @@ fn the_histories_find_a_second_group_if_most_seeds_or_most_directories_suffice()
     }
 }
 
+#[test]
+fn a_member_with_a_wrong_clock_gets_locks_but_does_not_regain_its_vote() {
+    let votes_again = |offset_ms: i64| {
+        let second = Duration::from_secs(1);
+        let mut c = Cluster::new(1, 3, Config::lan(), false);
+        c.hold_for = Some(|_| Duration::from_millis(10));
+        (0..3).for_each(|host| c.start(host));
+        load(&mut c, second * 10);
+        let member = (c.coordinator().unwrap() + 1) % 3;
+        c.set_clock(member, offset_ms);
+        c.partition(&[0, 1, 2].map(|host| u32::from(host == member)));
+        load(&mut c, second * 30);
+        c.world.network.heal();
+        let healed = c.world.now;
+        load(&mut c, second * 60);
+        assert_eq!(c.check.borrow().failure, None);
+        assert!(c.check.borrow().granted.iter().any(|(at, host, _)| *host == member && *at > healed));
+        let gossip = c.world.gossip(member).unwrap();
+        gossip.locks_term().unwrap().voters.contains(&gossip.id())
+    };
+    assert_eq!([-900_000, -9_000, 9_000, 900_000].map(votes_again), [false, true, true, false]);
+}
+
 /// A cancelled request runs the timers of the locks, without a new look at the seeds and directories.
 #[test]
 fn a_survivor_that_cancels_requests_bootstraps_no_group_until_the_servers_are_back() {
