@@ -187,7 +187,7 @@ impl Case {
         let system = if self.application.is_some() { " --system" } else { "" };
         let json = serde_json::to_string(self).unwrap_or_default();
         format!(
-            "repeat: cargo run --release -p hearsay-sim -- swarm{system} --seed {seed}\n  or with {faults} faults: --case {json}"
+            "repeat: cargo run --release -p hearsay-sim -- swarm{system} --seed {seed}\n  or with {faults} faults, from a file for --case: {json}"
         )
     }
 

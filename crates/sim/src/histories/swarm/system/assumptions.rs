@@ -60,6 +60,8 @@ struct Process {
     flushed_at: Option<Mono>,
     /// Until when it may lack writes for which it had no room.
     lacks_until: Mono,
+    /// The hosts that no partition has separated it from at some time since its start.
+    reached: BTreeSet<usize>,
 }
 
 pub struct Assumptions {
@@ -159,6 +161,14 @@ impl Assumptions {
         self.running.get(&host).is_some_and(|process| self.is_full(process))
     }
 
+    /// Whether the processes on both hosts started during a partition that has separated them ever since.
+    /// Neither can then know that the other side exists.
+    pub fn are_strangers(&self, one: usize, other: usize) -> bool {
+        let has_reached =
+            |from, to| self.running.get(&from).is_none_or(|process| process.reached.contains(&to));
+        !has_reached(one, other) && !has_reached(other, one)
+    }
+
     /// Whether a fault other than a broken link can keep members from hearing each other.
     fn is_disrupted(&self) -> bool {
         self.is_partitioned
@@ -238,6 +248,8 @@ impl Assumptions {
         let is_calm = !self.is_within(REPAIRS_WITHIN, self.hindered_at);
         let full: Vec<usize> = self.running.keys().copied().filter(|host| self.may_be_full(*host)).collect();
         for (host, process) in &mut self.running {
+            let is_in_reach = |other: &usize| !self.is_partitioned || self.network.connected(*host, *other);
+            process.reached.extend((0..self.network.hosts()).filter(is_in_reach));
             process.is_settled |= is_calm && now >= process.started_at.max(self.seedless_at) + JOINS_WITHIN;
             if full.contains(host) {
                 process.lacks_until = now + REFILLS_WITHIN;
@@ -342,5 +354,26 @@ impl Assumptions {
                 ends.is_empty() && self.running.keys().any(|other| *other != host && self.is_active(*other))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::histories::swarm::system::draw;
+
+    #[test]
+    fn members_are_strangers_only_if_both_started_behind_the_partition() {
+        let mut assumptions = Assumptions::new(&draw(1, None).application.unwrap(), 2, false);
+        let mut are_strangers_after = |faults: &[Fault]| {
+            faults.iter().for_each(|fault| assumptions.apply(Mono(0), fault, false));
+            assumptions.are_strangers(0, 1)
+        };
+        let restart = |host| [Fault::Crash { host }, Fault::Start { host }];
+        let partition = || Fault::Partition { hosts: vec![0] };
+        assert!(!are_strangers_after(&[Fault::Start { host: 0 }, Fault::Start { host: 1 }, partition()]));
+        assert!(!are_strangers_after(&restart(0)));
+        assert!(are_strangers_after(&restart(1)));
+        assert!(!are_strangers_after(&[Fault::Heal, partition()]));
     }
 }

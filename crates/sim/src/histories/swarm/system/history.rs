@@ -359,7 +359,10 @@ impl<'a> History<'a> {
                         // A member cannot know of writes on members that it has never met, so their reports
                         // count too.
                         witnesses = writers.ahead_of(world, host, feature, &awake);
-                        witnesses.is_empty().then_some(now)
+                        witnesses
+                            .iter()
+                            .all(|other| self.assumptions.are_strangers(host, *other))
+                            .then_some(now)
                     }
                     Feature::Messages => None,
                 };
