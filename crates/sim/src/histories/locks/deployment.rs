@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::rng::Rng;
+use hearsay_proto::time::Mono;
 
 use super::cluster::{Cluster, between};
 use crate::histories::Figures;
@@ -23,6 +24,9 @@ const LEFT: Duration = ONE;
 /// A voter that was killed is replaced within this time: witnesses need one probe round (`D16`), and the
 /// other voters a few round trips. If the coordinator is killed sooner, both count as lost at once.
 const REPLACED: Duration = Duration::from_millis(300);
+/// A voter's replacement also waits this long for an invited member that is still catching up (`U8`, `L13`). Members
+/// that restart together must do that.
+const INVITATION: Duration = Duration::from_millis(1_500);
 /// A restarted seed is a voter within this time, even if it must first catch up (`U8`). That takes a
 /// comparison of the state of 3 s ago, and up to two heartbeats.
 const VOTES_AGAIN: Duration = Duration::from_secs(8);
@@ -89,16 +93,22 @@ pub(super) fn kill(c: &mut Cluster, hosts: &[usize], pause: Duration) {
 }
 
 /// Causes a random fault under load, after which as many members live as before.
-fn faults(c: &mut Cluster, rng: &mut Rng) -> Duration {
+/// `restarted_at` is when two members last restarted together.
+fn faults(c: &mut Cluster, rng: &mut Rng, restarted_at: &mut Option<Mono>) -> Duration {
     let living = c.living();
     let first = rng.below(living.len());
     let (one, other) = (living[first], living[(first + 1) % living.len()]);
     let pause = between(rng, 0, 1_500);
     let long = between(rng, 0, 8_000);
-    let is_soon = c.killed.is_some_and(|at| c.world.now.since(at) < REPLACED);
+    let may_catch_up = restarted_at.is_some_and(|at| c.world.now.since(at) < VOTES_AGAIN);
+    let replaced = if may_catch_up { REPLACED + INVITATION } else { REPLACED };
+    let is_soon = c.killed.is_some_and(|at| c.world.now.since(at) < replaced);
     match rng.below(5) {
         0 => bear(c, "killed", if is_soon { MOST } else { ONE }, |c| kill(c, &[one], pause)),
-        1 => bear(c, "two killed", MOST, |c| kill(c, &[one, other], pause)),
+        1 => bear(c, "two killed", MOST, |c| {
+            kill(c, &[one, other], pause);
+            *restarted_at = Some(c.world.now);
+        }),
         2 => bear(c, "stopped", MOST, |c| {
             c.pause(one);
             load(c, long);
@@ -241,11 +251,11 @@ pub fn run(seed: u64, trace: bool) -> (Figures, Option<String>) {
     // Lines are opened within a second or two. Before, a killed process has no witnesses.
     load(&mut c, Duration::from_secs(3));
     let rounds = if kind == 0 { ROUNDS } else { 2 };
-    let mut longest = Duration::ZERO;
+    let (mut longest, mut restarted_at) = (Duration::ZERO, None);
     for _ in 0..rounds {
         let gap = match kind {
             0 if in_turn => kill_in_turn(&mut c, &mut rng),
-            0 => faults(&mut c, &mut rng),
+            0 => faults(&mut c, &mut rng, &mut restarted_at),
             1 => c.living().into_iter().fold(Duration::ZERO, |longest, host| {
                 let pause = between(&mut rng, 0, 3_000);
                 longest.max(bear(&mut c, "replaced", LEFT, |c| replace(c, host, pause)))
