@@ -2,6 +2,7 @@
 //! loses a lock, and each holder has the largest token of its key. Members are idle, then ask for several
 //! keys at a time, leave in order, and start again.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use hearsay_proto::Config;
@@ -18,8 +19,8 @@ const MEET: Duration = Duration::from_secs(45);
 const FRESH: u128 = 1_000;
 /// With disks this slow, two leaves in a row can outlast the leases of other holders (`L16`).
 const SLOW_DISK: Duration = Duration::from_millis(300);
-/// The guarantees assume that clocks differ by less.
-const SKEW_MAX: Duration = Duration::from_secs(10);
+/// A member can catch up with a voter if its clock is ahead by this many ms. Negative values are slow clocks.
+const TOLERATED_LEAD_MS: RangeInclusive<i64> = -70_000..=11_000;
 
 /// Failures of availability, each with the host whose lock was late or lost.
 type Outages = Vec<(usize, String)>;
@@ -99,6 +100,16 @@ fn hurry(c: &mut Cluster, fresh: &mut u128) -> Outages {
     outages
 }
 
+/// Whether the member on `host` is no voter, and its clock is too far from that of `other` to catch up with it.
+fn lacks_vote_by_skew(c: &Cluster, host: usize, other: usize) -> bool {
+    let lead_ms = c.world.hosts[host].clock_offset_ms - c.world.hosts[other].clock_offset_ms;
+    let is_voter = c
+        .world
+        .gossip(host)
+        .is_some_and(|gossip| gossip.locks_term().is_some_and(|term| term.voters.contains(&gossip.id())));
+    !TOLERATED_LEAD_MS.contains(&lead_ms) && !is_voter
+}
+
 /// One or two members leave in order while all hold locks, mostly the one that grants them. The others must
 /// keep theirs.
 fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) -> Outages {
@@ -115,12 +126,12 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) -> Outages {
         let leaver = c.coordinator().filter(|_| rng.chance(0.7)).unwrap_or_else(|| any(c));
         // When the last voter stops, jobs lose their locks (`L34`), and so do members that a wrong clock keeps
         // from voting (`L20`).
-        let skew_ms =
-            |host: usize| c.world.hosts[host].clock_offset_ms - c.world.hosts[leaver].clock_offset_ms;
-        let can_vote = |host: usize| {
-            !c.jobs.contains(&host) && Duration::from_millis(skew_ms(host).unsigned_abs()) <= SKEW_MAX
+        let is_successor = |host: &usize| {
+            *host != leaver
+                && !left.contains(host)
+                && !c.jobs.contains(host)
+                && !lacks_vote_by_skew(c, *host, leaver)
         };
-        let is_successor = |host: &usize| *host != leaver && !left.contains(host) && can_vote(*host);
         if leaver < c.servers && !living.iter().any(is_successor) {
             break;
         }

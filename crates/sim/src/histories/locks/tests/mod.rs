@@ -66,7 +66,7 @@ fn a_member_with_a_wrong_clock_gets_locks_but_does_not_regain_its_vote() {
         let gossip = c.world.gossip(member).unwrap();
         gossip.locks_term().unwrap().voters.contains(&gossip.id())
     };
-    assert_eq!([-900_000, -9_000, 9_000, 900_000].map(votes_again), [false, true, true, false]);
+    assert_eq!([-120_000, -70_000, 11_000, 15_000].map(votes_again), [false, true, true, false]);
 }
 
 /// A cancelled request runs the timers of the locks, without a new look at the seeds and directories.
