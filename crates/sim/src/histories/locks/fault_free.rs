@@ -100,6 +100,13 @@ fn hurry(c: &mut Cluster, fresh: &mut u128) -> Outages {
     outages
 }
 
+/// Whether `host` runs a job to which `other`, which has storage, leaves no vote: the job has none, or the handover
+/// is not on disk before the leave ends.
+fn lacks_vote_by_storage(c: &Cluster, host: usize, other: usize) -> bool {
+    let has_storage = |host: usize| c.world.hosts[host].disk.is_some();
+    c.jobs.contains(&host) && has_storage(other) && (!has_storage(host) || c.disk_latency() >= SLOW_DISK)
+}
+
 /// Whether the member on `host` is no voter, and its clock is too far from that of `other` to catch up with it.
 fn lacks_vote_by_skew(c: &Cluster, host: usize, other: usize) -> bool {
     let lead_ms = c.world.hosts[host].clock_offset_ms - c.world.hosts[other].clock_offset_ms;
@@ -124,15 +131,14 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) -> Outages {
     let mut left = Vec::new();
     for _ in 0..1 + usize::from(living.len() > 3 && rng.chance(0.3)) {
         let leaver = c.coordinator().filter(|_| rng.chance(0.7)).unwrap_or_else(|| any(c));
-        // When the last voter stops, jobs lose their locks (`L34`), and so do members that a wrong clock keeps
-        // from voting (`L20`).
+        // When the last voter stops, the others lose their locks unless one of them can take its vote (`L16`, `L20`).
         let is_successor = |host: &usize| {
             *host != leaver
                 && !left.contains(host)
-                && !c.jobs.contains(host)
+                && !lacks_vote_by_storage(c, *host, leaver)
                 && !lacks_vote_by_skew(c, *host, leaver)
         };
-        if leaver < c.servers && !living.iter().any(is_successor) {
+        if !living.iter().any(is_successor) {
             break;
         }
         c.leave(leaver);

@@ -69,6 +69,32 @@ fn a_member_with_a_wrong_clock_gets_locks_but_does_not_regain_its_vote() {
     assert_eq!([-120_000, -70_000, 11_000, 15_000].map(votes_again), [false, true, true, false]);
 }
 
+#[test]
+fn a_job_keeps_its_lock_when_the_last_voter_leaves_if_it_has_storage_and_disks_are_fast() {
+    const JOB: usize = 1;
+    let keeps_lock = |(has_storage, sync_ms): (bool, u64)| {
+        let second = Duration::from_secs(1);
+        let mut c = Cluster::new(1, 2, Config::lan(), false);
+        let mut job = Config::lan();
+        job.locks.declines_to_vote = true;
+        c.world.configure(JOB, job);
+        c.seeds = Some(vec![0]);
+        c.add_disks(Duration::from_millis(sync_ms));
+        if !has_storage {
+            c.world.hosts[JOB].disk = None;
+        }
+        (0..=JOB).for_each(|host| c.start(host));
+        c.bootstrap();
+        c.lock(JOB, 1, second * 10).unwrap();
+        c.run_for(second * 10);
+        c.leave(0);
+        c.run_for(second * 10);
+        assert_eq!(c.check.borrow().failure, None);
+        c.check.borrow().held.values().flatten().any(|holding| holding.host == JOB)
+    };
+    assert_eq!([(true, 150), (false, 150), (true, 500)].map(keeps_lock), [true, false, false]);
+}
+
 /// A cancelled request runs the timers of the locks, without a new look at the seeds and directories.
 #[test]
 fn a_survivor_that_cancels_requests_bootstraps_no_group_until_the_servers_are_back() {
