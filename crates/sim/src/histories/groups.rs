@@ -100,9 +100,25 @@ impl Groups {
         let is_rival_voter = |gossip: &Gossip| {
             gossip.locks_term().is_some_and(|term| term.group != group && term.voters.contains(&gossip.id()))
         };
-        if world.members().any(|(host, gossip)| !seeds.contains(&host) && is_rival_voter(gossip)) {
+        let is_rival = |gossip: &Gossip| is_rival_voter(gossip) || self.is_unaware_successor(gossip, group);
+        if world.members().any(|(host, gossip)| !seeds.contains(&host) && is_rival(gossip)) {
             self.beside_unlisted_voter.insert(group);
         }
+    }
+
+    /// Whether a group other than `group` has left its only vote to this member, which has not heard of that yet,
+    /// for example because it is paused.
+    fn is_unaware_successor(&self, gossip: &Gossip, group: u64) -> bool {
+        let is_news = |term: &Term| {
+            gossip.locks_term().is_none_or(|own| own.group == term.group && own.number < term.number)
+        };
+        self.known.values().any(|term| term.group != group && term.voters == [gossip.id()] && is_news(term))
+    }
+
+    /// Whether the voters of a group other than `group` can still decide.
+    pub fn has_working_rival(&self, world: &World, group: u64) -> bool {
+        working_terms(world).any(|term| term.group != group)
+            || world.members().any(|(_, gossip)| self.is_unaware_successor(gossip, group))
     }
 
     /// Whether the members that have bootstrapped `group` with the one on `host` knew a term of another group that
@@ -246,9 +262,4 @@ fn running_voters(world: &World, term: &Term) -> usize {
 fn working_terms(world: &World) -> impl Iterator<Item = &Term> {
     let terms = world.members().filter_map(|(_, gossip)| gossip.locks_term());
     terms.filter(|term| running_voters(world, term) * 2 >= term.voters.len())
-}
-
-/// The groups of the [`working_terms`].
-pub fn working_groups(world: &World) -> impl Iterator<Item = u64> {
-    working_terms(world).map(|term| term.group)
 }

@@ -13,7 +13,7 @@ use hearsay_proto::{Config, Event, Gossip};
 
 use super::check::Checker;
 use crate::histories::Figures;
-use crate::histories::groups::{Groups, working_groups};
+use crate::histories::groups::Groups;
 use crate::histories::operator::permit_bootstrap;
 use crate::world::World;
 
@@ -458,7 +458,7 @@ impl Cluster {
             }
             Event::LockTerm(term) => {
                 self.groups.record_term(&self.world, at, host, term);
-                let others = working_groups(&self.world).any(|group| group != term.group);
+                let others = self.groups.has_working_rival(&self.world, term.group);
                 let anew = term.number == 1 && self.groups.is_excused(&self.world, term.group);
                 self.check.borrow_mut().began(at, term, others, anew);
             }

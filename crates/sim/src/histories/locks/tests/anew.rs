@@ -53,6 +53,33 @@ fn holders_after_restart(seeds: &[usize]) -> usize {
     holders
 }
 
+#[test]
+fn a_seed_that_has_left_its_vote_to_a_paused_member_starts_a_second_group_only_if_that_one_is_no_seed() {
+    let holders = |seeds: &[usize]| {
+        let mut c = Cluster::new(1, 2, Config::lan(), false);
+        let mut job = Config::lan();
+        job.locks.declines_to_vote = true;
+        c.world.configure(1, job);
+        c.seeds = Some(seeds.to_vec());
+        c.check.borrow_mut().same_seeds = true;
+        (0..2).for_each(|host| c.start(host));
+        c.bootstrap();
+        c.pause(1);
+        c.leave(0);
+        c.run_for(SECOND * 10);
+        c.partition(&[0, 1]);
+        c.start(0);
+        c.lock(0, 1, SECOND * 30).unwrap();
+        c.run_for(SECOND * 20);
+        c.resume(1);
+        c.lock(1, 1, SECOND * 30).unwrap();
+        c.run_for(SECOND * 20);
+        assert_eq!(c.check.borrow().failure, None);
+        c.check.borrow().held[&1].len()
+    };
+    assert_eq!([holders(&[0, 1]), holders(&[0])], [1, 2]);
+}
+
 /// Members 0 and 1 are left of five. The new member 4 could reach them, but has joined through 2 and 3, which
 /// cannot.
 #[test]
