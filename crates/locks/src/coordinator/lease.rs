@@ -80,9 +80,12 @@ impl Coordinator {
 
     /// Whether a coordinator lease that expires at `until` is long enough for the coordinator to grant a lock
     /// to itself. The coordinator's own locks expire before its lease (`L7`), so a nearly expired lease must
-    /// be renewed first.
+    /// be renewed first. The lock must outlast the round trip of the next renewal.
     pub fn lease_covers_own_lock(context: &Context<'_>, until: Time) -> bool {
-        context.now.saturating_add(context.agreed.margin) < until
+        let margin = context.agreed.margin;
+        // The bound lets a coordinator take locks even where no lease arrives with that much time left.
+        let needed = (margin / 2 + context.voter_timeout(0, 1)).clamp(margin, 2 * margin);
+        context.now.saturating_add(needed) < until
     }
 
     /// Whether the lease has expired, or is too short for a lock that the coordinator itself waits for.

@@ -53,6 +53,19 @@ fn first_lock_of_an_idle_cluster_takes_three_round_trips_and_the_next_takes_one(
 }
 
 #[test]
+fn an_idle_coordinator_keeps_a_lock_that_it_takes_at_any_point_of_its_lease() {
+    let mut c = regions(1, 3, Config::lan(), ROUND_TRIP, 0.0);
+    let coordinator = c.coordinator().unwrap();
+    for step in 0..100 {
+        c.run_for(SECOND * 10 + MS * 50 * step);
+        let request = acquire(&mut c, coordinator, 2, ROUND_TRIP * 2);
+        c.run_for(SECOND);
+        assert_eq!(c.lost, []);
+        c.release(coordinator, request);
+    }
+}
+
+#[test]
 fn far_voters_replace_a_coordinator_whose_host_fails() {
     for (config, seed) in profiles_and_seeds(6) {
         let lease = Duration::from_micros(config.locks.lease);
