@@ -104,6 +104,11 @@ impl Drain {
         ring.others().collect()
     }
 
+    /// Whether the leave no longer waits for the peers to get this member's log.
+    pub fn is_over(&self) -> bool {
+        !self.is_draining
+    }
+
     /// Whether the leave timeout has not expired yet, so that writing queued frames is still worthwhile.
     pub fn may_write(&self, now: Mono) -> bool {
         self.until > now

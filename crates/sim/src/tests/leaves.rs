@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::member::Tags;
-use hearsay_proto::{Config, Gossip};
+use hearsay_proto::{Config, Event, Gossip};
 
 use crate::World;
 use crate::histories::leaves;
@@ -176,6 +176,35 @@ fn a_responder_whose_member_leaves_gets_answers_at_once() {
         let is_answer = |event: &RequestEvent| matches!(event, RequestEvent::Answered { number, .. } if Some(*number) == asked);
         let is_answered = world.request_events.iter().any(|(_, host, event)| *host == 1 && is_answer(event));
         assert!(is_answered, "asks before the leave: {asks_before}, {bytes} B");
+    }
+}
+
+#[test]
+fn a_broadcast_in_the_last_moment_of_a_leave_arrives_or_is_reported_as_lost() {
+    for (bytes, arrives) in [(10, true), (10_000, false)] {
+        let mut world = World::new(1, 2, Config::lan());
+        world.start_whole(2);
+        world.subscribe(0, "news");
+        world.set_window(1_000);
+        // The responder of this request keeps the leave from ending.
+        world.ask(0, 1, b"", TIMEOUT * 10);
+        world.run(TIMEOUT);
+        world.leave(1, TIMEOUT);
+        world.run(TIMEOUT - MS * 5);
+        // With the small window, a stream needs a round trip for each of the large ones.
+        (0..100).for_each(|_| _ = world.publish(1, "news", &vec![0; bytes]).unwrap());
+        world.run(MS * 5);
+        world.crash(1);
+        world.run(TIMEOUT * 10);
+        let (mut received, mut lost) = (0, 0);
+        for (.., event) in &world.message_events {
+            match event {
+                Event::BroadcastReceived { .. } => received += 1,
+                Event::BroadcastsLagged { dropped } => lost += dropped,
+                _ => {}
+            }
+        }
+        assert_eq!((received + lost, lost == 0), (100, arrives), "{bytes} B");
     }
 }
 
