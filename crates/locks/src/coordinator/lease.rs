@@ -83,7 +83,7 @@ impl Coordinator {
     /// be renewed first. The lock must outlast the round trip of the next renewal.
     pub fn lease_covers_own_lock(context: &Context<'_>, until: Time) -> bool {
         let margin = context.agreed.margin;
-        // The bound lets a coordinator take locks even where no lease arrives with that much time left.
+        // Without the upper bound, no lease would be long enough if the voters are very far.
         let needed = (margin / 2 + context.voter_timeout(0, 1)).clamp(margin, 2 * margin);
         context.now.saturating_add(needed) < until
     }

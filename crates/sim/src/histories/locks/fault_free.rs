@@ -17,7 +17,7 @@ use crate::histories::limits::reports_high_latency;
 const MEET: Duration = Duration::from_secs(45);
 /// First of the keys that are used only once, so they are free.
 const FRESH: u128 = 1_000;
-/// With disks this slow, two leaves in a row can outlast the leases of other holders (`L16`).
+/// With disks this slow, two leaves in a row, or that of the last voter, can outlast the leases (`L16`).
 const SLOW_DISK: Duration = Duration::from_millis(300);
 /// A member can catch up with a voter if its clock is ahead by this many ms. Negative values are slow clocks.
 const TOLERATED_LEAD_MS: RangeInclusive<i64> = -70_000..=11_000;

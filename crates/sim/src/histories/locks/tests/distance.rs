@@ -66,6 +66,15 @@ fn an_idle_coordinator_keeps_a_lock_that_it_takes_at_any_point_of_its_lease() {
 }
 
 #[test]
+fn a_coordinator_takes_locks_at_three_times_the_supported_distance() {
+    let mut c = regions(1, 3, Config::lan(), ROUND_TRIP, 0.0);
+    c.world.network.set_regions(&[ROUND_TRIP * 3 / 4; 3], |host| host % 3);
+    c.run_for(SECOND * 120);
+    let coordinator = c.coordinator().unwrap();
+    acquire(&mut c, coordinator, 2, SECOND * 5);
+}
+
+#[test]
 fn far_voters_replace_a_coordinator_whose_host_fails() {
     for (config, seed) in profiles_and_seeds(6) {
         let lease = Duration::from_micros(config.locks.lease);
