@@ -280,6 +280,32 @@ test.serial('a direct message does not overtake the broadcasts of earlier callba
   t.deepEqual(heard, upTo(50))
 })
 
+test.serial('a callback that outlasts the leave loses no broadcast silently', async (t) => {
+  await using tc = await createSteadyCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  let [accepted, accounted] = [0, 0]
+  a.subscribe('t', () => accounted++)
+  a.on('lagged', ({ dropped }) => (accounted += dropped))
+  // While a request is open, the leaving member may still broadcast.
+  await new Promise((started) => {
+    b.respond('work', () => new Promise(() => started(null)))
+    a.request(b.self.name, 'work', null, patient).catch(() => {})
+  })
+  const announced = once(a, 'memberLeft')
+  const leaving = b.leave({ timeoutMs: 1_000 })
+  await announced
+  const broadcastUntilStopped = () => {
+    for (; ; accepted++) {
+      b.broadcast('t', accepted)
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5)
+    }
+  }
+  t.throws(broadcastUntilStopped, { code: 'ERR_HEARSAY_STOPPED' })
+  await leaving
+  await until(() => accounted >= accepted)
+  t.is(accounted, accepted)
+})
+
 for (const [what, last] of Object.entries({
   'blocks the event loop': 'Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)',
   'exits the process with an error': 'process.exit(1)',

@@ -104,9 +104,9 @@ impl Drain {
         ring.others().collect()
     }
 
-    /// Whether the leave no longer waits for the peers to get this member's log.
-    pub fn is_over(&self) -> bool {
-        !self.is_draining
+    /// Whether a later step would still report the log's position `end` to peers.
+    pub fn has_pending_notice(&self, end: u64) -> bool {
+        self.is_draining || self.notified != (end, 0)
     }
 
     /// Whether the leave timeout has not expired yet, so that writing queued frames is still worthwhile.

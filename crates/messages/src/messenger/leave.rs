@@ -1,6 +1,7 @@
 //! Graceful leaves: draining this member's own messages, and reporting the lost messages of peers that have
 //! left.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use hearsay_base::time::Mono;
@@ -74,6 +75,21 @@ impl Messenger {
         let has_unsent = self.exchange.inbound.has_unsent() || self.links.iter().any(waits);
         let writes = may_write && (has_unsent || self.incoming.iter().any(may_send_request));
         self.for_engine.extend(self.drain.as_mut().and_then(|drain| drain.set_writing(writes)));
+    }
+
+    /// Closes and flushes this member's log, because its leave has ended. Returns the datagrams that tell peers
+    /// the log's final position. The host must send them before it stops, since no tick may follow.
+    pub fn end_leave(&mut self, now: Mono, seal: &dyn Seal) -> Vec<(SocketAddr, Vec<u8>)> {
+        self.close();
+        self.flush(now, seal);
+        let end = self.local.end();
+        if !self.drain.as_ref().is_some_and(|drain| drain.has_pending_notice(end)) {
+            return Vec::new();
+        }
+        self.metrics.notes_sent += self.ring.others().len() as u64;
+        let notice = DatagramMessage::Held(vec![(self.me, end)]).encode();
+        let peers = self.ring.others().filter_map(|id| self.ring.get(id));
+        peers.map(|peer| (peer.address, notice.clone())).collect()
     }
 
     /// Records that a peer has left.

@@ -6,7 +6,6 @@ use hearsay_proto::output::CallError;
 
 use super::Messenger;
 use crate::chunk::Seal;
-use crate::drain::Drain;
 use crate::exchange::{CLOCK, REQUEST};
 use crate::frames::Head;
 use crate::host::{MessengerAction, Published};
@@ -79,8 +78,6 @@ impl Messenger {
             return;
         }
         self.announcer.schedule(self.me);
-        // The leave may end before the next regular tick, which would tell lagging peers of this chunk.
-        self.urgent |= self.drain.as_ref().is_some_and(Drain::is_over);
         if self.is_direct() {
             for id in self.ring.others().collect::<Vec<_>>() {
                 let (is_backup, bytes_max) = (self.is_backup(id), self.settings.queue_bytes_max);

@@ -1066,6 +1066,46 @@ fn leave_does_not_wait_without_recent_broadcasts() {
     assert_eq!(is_draining(&mut net, 1), Some(false));
 }
 
+/// Tells the second of two members that the first has left.
+fn announce_leave_of_first(net: &mut Net) {
+    let now = net.now;
+    net.messenger(2).handle_engine(now, FromEngine::Gone { id: MemberId(1), left: true });
+    let view = Now { mono: net.now, wall: Wall(0) };
+    let (tags, wait) = (Tags::new(), Duration::ZERO);
+    net.messenger(2).set_view(View {
+        now: view,
+        round_trips: Default::default(),
+        me: MemberId(2),
+        tags,
+        peers: Vec::new(),
+        wait,
+    });
+}
+
+#[test]
+fn end_of_a_leave_reports_only_broadcasts_that_peers_may_not_know_of() {
+    for unflushed in [0, 2] {
+        let mut net = Net::new(2);
+        net.subscribe(2, "a");
+        net.broadcast(1, "a", "first");
+        let now = net.now;
+        net.messenger(1).leave(now, LONG);
+        net.run(SHORT);
+        let now = net.now;
+        announce_leave_of_first(&mut net);
+        (0..unflushed).for_each(|_| _ = net.messenger(1).publish(now, "a", b"last", &Plain).unwrap());
+        let notices = net.messenger(1).end_leave(now, &Plain);
+        assert_eq!(notices.len(), usize::from(unflushed > 0));
+        net.members.remove(&1);
+        net.break_streams(1);
+        for (_, notice) in notices {
+            net.messenger(2).handle_datagram(now, (MemberId(1), ([127, 0, 0, 1], 1).into()), &notice);
+        }
+        net.run(LONG);
+        assert_eq!((net.received(2), net.lagged), (vec!["first"], unflushed));
+    }
+}
+
 #[test]
 fn broadcast_after_the_leave_is_delivered_or_reported_lost() {
     for (is_read, sent) in [(true, 1), (false, 1), (false, 0)] {
@@ -1079,17 +1119,7 @@ fn broadcast_after_the_leave_is_delivered_or_reported_lost() {
         assert!(net.messenger(1).leave(now, LONG));
         net.run(SHORT);
         assert_eq!(is_draining(&mut net, 1), Some(false));
-        net.messenger(2).handle_engine(now, FromEngine::Gone { id: MemberId(1), left: true });
-        let view = Now { mono: net.now, wall: Wall(0) };
-        let (tags, wait) = (Tags::new(), Duration::ZERO);
-        net.messenger(2).set_view(View {
-            now: view,
-            round_trips: Default::default(),
-            me: MemberId(2),
-            tags,
-            peers: Vec::new(),
-            wait,
-        });
+        announce_leave_of_first(&mut net);
         if !is_read {
             net.stalled.insert((1, 2));
         }

@@ -64,6 +64,11 @@ impl Driver {
         if matches!(event, Event::SeedLookupDue) {
             self.shared.seed_lookup_due.notify_one();
         }
+        if has_left {
+            for (to, plain) in self.messages.end_leave() {
+                self.transmit(to, &plain);
+            }
+        }
         let listener = &self.listener;
         if let Err(payload) = catch_unwind(AssertUnwindSafe(|| listener.event(event))) {
             self.shared.fail(format!("the listener panicked: {}", panic_text(payload.as_ref())));

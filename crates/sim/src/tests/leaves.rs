@@ -190,10 +190,15 @@ fn a_broadcast_in_the_last_moment_of_a_leave_arrives_or_is_reported_as_lost() {
         world.ask(0, 1, b"", TIMEOUT * 10);
         world.run(TIMEOUT);
         world.leave(1, TIMEOUT);
-        world.run(TIMEOUT - MS * 5);
+        world.run(TIMEOUT - MS * 50);
         // With the small window, a stream needs a round trip for each of the large ones.
-        (0..100).for_each(|_| _ = world.publish(1, "news", &vec![0; bytes]).unwrap());
-        world.run(MS * 5);
+        let mut accepted = 0;
+        while !world.gossip(1).unwrap().has_left() {
+            (0..10).for_each(|_| _ = world.publish(1, "news", &vec![0; bytes]).unwrap());
+            accepted += 10;
+            world.run(MS);
+        }
+        assert_eq!(world.publish(1, "news", b""), None);
         world.crash(1);
         world.run(TIMEOUT * 10);
         let (mut received, mut lost) = (0, 0);
@@ -204,8 +209,29 @@ fn a_broadcast_in_the_last_moment_of_a_leave_arrives_or_is_reported_as_lost() {
                 _ => {}
             }
         }
-        assert_eq!((received + lost, lost == 0), (100, arrives), "{bytes} B");
+        assert_eq!((received + lost, lost == 0), (accepted, arrives), "{bytes} B");
     }
+}
+
+#[test]
+fn the_notices_of_a_leaving_member_do_not_grow_with_its_broadcasts() {
+    let notices = |broadcasts: u32| {
+        let mut world = World::new(1, 2, Config::lan());
+        world.start_whole(2);
+        world.subscribe(0, "news");
+        world.ask(0, 1, b"", TIMEOUT * 10);
+        world.run(TIMEOUT);
+        world.leave(1, TIMEOUT);
+        for _ in 0..broadcasts {
+            world.publish(1, "news", b"").unwrap();
+            world.run(TIMEOUT / 2 / broadcasts);
+        }
+        world.run(TIMEOUT);
+        world.messenger(1).unwrap().metrics().notes_sent
+    };
+    assert_eq!(notices(0), 0);
+    let (few, many) = (notices(200), notices(2_000));
+    assert!(few > 0 && many < 2 * few, "{few} notices, and {many} for ten times the broadcasts");
 }
 
 #[test]

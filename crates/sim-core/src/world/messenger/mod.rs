@@ -292,8 +292,19 @@ impl World {
         }
     }
 
+    /// Sends the last broadcasts of a leave, and the position at which its log ends.
+    fn end_messenger_leave(&mut self, host: usize) {
+        let notices = self.lock_messenger(host, |messenger, now| messenger.end_leave(now, &Checksum));
+        for (to, message) in notices.into_iter().flatten() {
+            self.run_messenger_action(host, MessengerAction::Send { to, message });
+        }
+    }
+
     /// Records that the state machine has reported an event, which may change the list of living members.
     pub(super) fn notify_messenger(&mut self, host: usize, event: &Event) {
+        if matches!(event, Event::LeaveEnded) {
+            self.end_messenger_leave(host);
+        }
         if let Some(own) = self.hosts[host].messenger.as_mut().filter(|_| changes_view(event)) {
             own.view_changed = true;
             self.schedule_messenger(host);
